@@ -40,7 +40,7 @@ def write(members: Mapping[str, bytes]) -> bytes:
     fault = _find_name_problem(list(members)) or _find_size_problem(members)
     if fault:
         raise Failure(f"cannot pack the archive: {fault}. Use a smaller model")
-    return _pack(members)
+    return b"".join(_pack(members).pieces.values())
 
 
 def read(data: bytes) -> dict[str, bytes]:
@@ -66,7 +66,7 @@ def read(data: bytes) -> dict[str, bytes]:
         raise VerificationError(
             f"the archive is damaged: {reason}. Fetch or compile the module again"
         ) from None
-    if _pack(members) != data:
+    if not _pack(members).equals(data):
         raise VerificationError(
             "the archive is damaged: it is not packed as tinymlaas packs it. "
             "Fetch or compile the module again"
@@ -74,15 +74,52 @@ def read(data: bytes) -> dict[str, bytes]:
     return members
 
 
-def _pack(members: Mapping[str, bytes]) -> bytes:
-    buffer = io.BytesIO()
-    with zipfile.ZipFile(buffer, "w") as archive:
+class _PieceFile:
+    """A file for `zipfile` that keeps each written piece by its position, without copying it.
+
+    That suffices, since `zipfile` goes back only to replace a whole header.
+    """
+
+    def __init__(self) -> None:
+        self.pieces: dict[int, bytes] = {}
+        self._position = 0
+
+    def write(self, piece: bytes) -> int:
+        if piece:
+            self.pieces[self._position] = piece
+        self._position += len(piece)
+        return len(piece)
+
+    def seek(self, position: int) -> int:
+        self._position = position
+        return position
+
+    def tell(self) -> int:
+        return self._position
+
+    def flush(self) -> None:
+        pass
+
+    def close(self) -> None:
+        pass
+
+    def equals(self, data: bytes) -> bool:
+        """Return whether the file's content is `data`."""
+        has_same_size = sum(map(len, self.pieces.values())) == len(data)
+        return has_same_size and all(
+            data.startswith(piece, position) for position, piece in self.pieces.items()
+        )
+
+
+def _pack(members: Mapping[str, bytes]) -> _PieceFile:
+    file = _PieceFile()
+    with zipfile.ZipFile(file, "w") as archive:
         for path in sorted(members):
             info = zipfile.ZipInfo(path, date_time=(1980, 1, 1, 0, 0, 0))
             info.create_system = _UNIX  # on Windows too
             info.external_attr = _MODE
             archive.writestr(info, members[path])
-    return buffer.getvalue()
+    return file
 
 
 def _unpack(data: bytes) -> dict[str, bytes]:

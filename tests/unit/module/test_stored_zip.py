@@ -2,6 +2,7 @@ from __future__ import annotations
 
 import io
 import struct
+import tracemalloc
 import zipfile
 
 import pytest
@@ -168,3 +169,17 @@ def test_zip_bytes_match_a_pinned_digest() -> None:
     """These bytes are in the stores and digests of every user: they must never change."""
     data = stored_zip.write({"a/b.txt": b"hello", "a/c.bin": b""})
     assert sha256(data) == "d97089e5a6a3616e34bd6fc6871244f382e2d5c3a6502528ac9138051e8802bc"
+
+
+def test_writing_or_reading_an_archive_copies_its_members_once() -> None:
+    size = 4 << 20
+    members = {"weights.bin": bytes(size)}
+    archive = stored_zip.write(members)
+    for work in (lambda: stored_zip.write(members), lambda: stored_zip.read(archive)):
+        tracemalloc.start()
+        try:
+            work()
+            _, peak = tracemalloc.get_traced_memory()
+        finally:
+            tracemalloc.stop()
+        assert size < peak < 1.1 * size

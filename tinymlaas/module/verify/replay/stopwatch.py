@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 
 from tinymlaas import sandbox
@@ -32,18 +33,19 @@ def plan_timing(
     files = [keys.module_archive(digest) for digest in modules]
 
     def measure() -> Times:
-        archives = [read_archive(store.get(key)) for key in files]
+        archives = (read_archive(store.get(key)) for key in files)
         return Times(milliseconds=dict(zip(modules, time_modules(archives, cache), strict=True)))
 
     return CachedWork(keys.timings_key(pool, modules), Times, measure, reads=files)
 
 
-def time_modules(archives: Sequence[Archive], cache: Path) -> list[float]:
+def time_modules(archives: Iterable[Archive], cache: Path) -> list[float]:
     """Time each module on this machine: its fastest inference on its first golden sample.
 
     Equal libraries are timed once: chance must not choose between them.
     """
-    jobs = [make_golden_run_job(archive, cache) for archive in archives]
+    # A loop's variable would keep an archive in memory while the next one is read.
+    jobs = list(map(partial(make_golden_run_job, cache=cache), archives))
     distinct = {job.library: replace(job, samples=job.samples[:1]) for job in jobs}
     durations = sandbox.call(
         time_interleaved,
