@@ -216,7 +216,8 @@ class BuiltModule:
                 constant.lined,
                 constant.paired,
             )
-            digest.update(repr(form).encode() + constant.data.tobytes())
+            digest.update(repr(form).encode())
+            digest.update(constant.data.tobytes())
         return digest.hexdigest()
 
     def write(self, folder: Path) -> Path:

@@ -30,13 +30,14 @@ def check_same_outputs(user_model: bytes, model: bytes, summary: ModelSummary) -
         UnsupportedModel: onnxruntime cannot run one of them, or their numbers differ.
     """
     original = open_reference(user_model, ModelFormat.ONNX)
-    rewritten_runner = open_reference(model, ModelFormat.ONNX)
     samples = golden_inputs(summary, _SAMPLES)
     try:
         expected_outputs = [original.run(inputs) for inputs in samples]
     except UnsupportedModel:  # an index may lie beyond a short axis, which 0 never does
         samples = [[_zero_if_indices(array) for array in inputs] for inputs in samples]
         expected_outputs = [original.run(inputs) for inputs in samples]
+    del original  # each runtime holds the weights
+    rewritten_runner = open_reference(model, ModelFormat.ONNX)
     bound = _QUANTISED_TOLERANCE if has_quantised_activations(summary) else _FLOAT_TOLERANCE
     numerics = compare(
         expected_outputs,

@@ -14,6 +14,7 @@ from dataclasses import dataclass
 
 import numpy as np
 
+_COUNTED_BYTES = 1 << 16  # at a time, since numpy first widens each byte to eight
 # Operators whose result does not depend on the values that they read, only on shape or type.
 _SHAPE_ONLY = frozenset(
     (
@@ -91,5 +92,8 @@ def _depends_on_input_values(use: OperatorTensors, constants: Mapping[str, bytes
 
 def _order_independent_key(content: bytes) -> tuple[int, bytes]:
     """Return a key that is equal for arrays with the same bytes in any order."""
-    counts = np.bincount(np.frombuffer(content, np.uint8), minlength=256)
+    values = np.frombuffer(content, np.uint8)
+    counts = np.zeros(256, np.int64)
+    for start in range(0, len(values), _COUNTED_BYTES):
+        counts += np.bincount(values[start : start + _COUNTED_BYTES], minlength=256)
     return len(content), counts.tobytes()

@@ -365,10 +365,12 @@ def _with_extra_outputs(data: bytes, keep: Sequence[TensorId]) -> tuple[bytes, l
     model = onnx.load_from_string(data)
     output_names = [value.name for value in model.graph.output]
     extra_names = [model.graph.node[layer].output[output] for layer, output in keep]
+    addition = onnx.ModelProto()
     for name in dict.fromkeys(extra_names):
         if name not in output_names:
-            model.graph.output.append(onnx.helper.make_empty_tensor_value_info(name))
-    return model.SerializeToString(), output_names + extra_names
+            addition.graph.output.append(onnx.helper.make_empty_tensor_value_info(name))
+    # A parser merges joined messages. Serialising the weights again would take thrice their size.
+    return data + addition.SerializeToString(), output_names + extra_names
 
 
 _BOILERPLATE = re.compile(r"^\[ONNXRuntimeError\] : \d+ : \w+ : ")

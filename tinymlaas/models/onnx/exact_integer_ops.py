@@ -12,6 +12,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Any
 
+from tinymlaas.models.onnx.graph import copy_without_weights
 from tinymlaas.models.onnx.nodes import Builder, iter_graphs, rewrite_nodes
 
 # For each operator, the positions of the weights and of their zero point.
@@ -34,7 +35,8 @@ def avoid_int8_saturation(data: bytes) -> bytes:
     import onnx
 
     model = onnx.load_from_string(data)
-    types = dict(_iter_element_types(onnx.shape_inference.infer_shapes(model).graph))
+    inferred = onnx.shape_inference.infer_shapes(copy_without_weights(model))
+    types = dict(_iter_element_types(inferred.graph))
     for number, graph in enumerate(iter_graphs(model.graph)):
         # A subgraph's number goes into its new names, which must differ from the outer graphs'.
         _make_unsigned(graph, types, number or "")

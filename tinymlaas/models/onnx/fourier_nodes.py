@@ -40,7 +40,8 @@ def with_float64_transforms(data: bytes) -> bytes:
     import onnx
 
     model = onnx.load_from_string(data)
-    rewrite_nodes(model.graph, _transform_in_float64)
+    if not rewrite_nodes(model.graph, _transform_in_float64):  # large weights spell any short name
+        return data
     return bytes(model.SerializeToString())
 
 

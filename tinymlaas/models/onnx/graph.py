@@ -3,9 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from math import prod
 from typing import Any
 
 from tinymlaas.contract.errors import InvalidModel
+
+_MAX_SHAPE_ELEMENTS = 1024  # no constant that decides a shape has more
 
 
 def parse_onnx(data: bytes) -> Any:
@@ -23,6 +26,30 @@ def parse_onnx(data: bytes) -> Any:
             "damaged or truncated ONNX model: it cannot be parsed. Copy or export it again"
         ) from error
     return model
+
+
+def copy_without_weights(model: Any) -> Any:
+    """Copy a model for shape inference: its large matrices keep their types, but not their values.
+
+    onnx copies a model several times to infer shapes. It reads the values of vectors of any length.
+    """
+    copy = _copy_except(model, "graph")
+    copy.graph.CopyFrom(_copy_except(model.graph, "initializer"))
+    for tensor in model.graph.initializer:
+        if len(tensor.dims) > 1 and prod(tensor.dims) > _MAX_SHAPE_ELEMENTS:
+            copy.graph.initializer.add(
+                name=tensor.name, dims=tensor.dims, data_type=tensor.data_type
+            )
+        else:
+            copy.graph.initializer.add().CopyFrom(tensor)
+    return copy
+
+
+def _copy_except(message: Any, field_name: str) -> Any:
+    """Copy a message without one field. Clearing it in a whole copy would not free its memory."""
+    values = {field.name: value for field, value in message.ListFields()}
+    values.pop(field_name, None)
+    return type(message)(**values)
 
 
 def iter_messages(message: Any) -> Iterator[Any]:

@@ -12,7 +12,13 @@ from tinymlaas.models.model_limits import MAX_LOOP_STEPS, long_loop_error
 from tinymlaas.models.onnx.branches import inline_branches_and_sequences
 from tinymlaas.models.onnx.ceil_mode import drop_window_beyond_input
 from tinymlaas.models.onnx.export_mistakes import refuse_random_outputs, warn_of_swapped_batch
-from tinymlaas.models.onnx.graph import all_value_infos, names_read_by, parse_onnx, runtime_inputs
+from tinymlaas.models.onnx.graph import (
+    all_value_infos,
+    copy_without_weights,
+    names_read_by,
+    parse_onnx,
+    runtime_inputs,
+)
 from tinymlaas.models.onnx.kernel_sizes import check_kernels
 from tinymlaas.models.onnx.loop_steps import check_trip_counts, stop_at_limit
 from tinymlaas.models.onnx.operator_sets import DEFAULT_DOMAINS, default_opset
@@ -184,7 +190,7 @@ def infer(model: Any, *, forget: bool) -> Any:
     Raises:
         InvalidModel: operators, types and shapes contradict each other.
     """
-    copy = _without_declared_shapes(model) if forget else _copy_model(model)
+    copy = _without_declared_shapes(model) if forget else copy_without_weights(model)
     # If a vector is too long for onnx's data propagation, that is left off.
     # `row` is the name of such a vector, or None.
     row = _find_oversized_vector(_run_shape_inference(copy, propagate=False).graph)
@@ -207,8 +213,8 @@ def infer(model: Any, *, forget: bool) -> Any:
 
 
 def _without_declared_shapes(model: Any) -> Any:
-    """Copy an ONNX model without the declared shapes of its intermediates and outputs."""
-    copy = _copy_model(model)
+    """Copy an ONNX model without weights, and the declared shapes of intermediates and outputs."""
+    copy = copy_without_weights(model)
     del copy.graph.value_info[:]
     # For a value that no node computes, onnx takes the output's shape in place of its own.
     source_shapes = {value.name: _static_dims(value) for value in copy.graph.input}
@@ -253,14 +259,6 @@ def static_shapes(graph: Any) -> dict[str, tuple[int, ...]]:
     shapes = {value.name: _static_dims(value) for value in all_value_infos(graph)}
     shapes |= {tensor.name: tuple(tensor.dims) for tensor in graph.initializer}
     return {name: dims for name, dims in shapes.items() if dims is not None}
-
-
-def _copy_model(model: Any) -> Any:
-    import onnx
-
-    copy = onnx.ModelProto()
-    copy.CopyFrom(model)
-    return copy
 
 
 def _run_shape_inference(model: Any, propagate: bool) -> Any:

@@ -371,3 +371,25 @@ def test_shape_folding_does_not_compute_huge_constants():
         model = onnx_model([node], {"x": ((2,), FLOAT)}, {"last": (None, INT64)}, names)
         with contextlib.suppress(Rejection):
             fix_shapes(model.SerializeToString(), ModelFormat.ONNX, {})
+
+
+def test_shape_inference_gets_no_weights_but_its_result_has_them(monkeypatch):
+    weights = np.arange(64 * 256, dtype=np.float32).reshape(64, 256)
+    nodes = [
+        helper.make_node("MatMul", ["x", "weights"], ["product"]),
+        helper.make_node("Reshape", ["product", "shape"], ["y"]),
+    ]
+    constants = {"weights": weights, "shape": np.array([-1, 8])}
+    model = onnx_model(nodes, {"x": ((1, 64), FLOAT)}, {"y": (None, FLOAT)}, constants)
+    infer_shapes = onnx.shape_inference.infer_shapes
+    sizes = []
+
+    def record_size(proto, **options):
+        sizes.append(proto.ByteSize())
+        return infer_shapes(proto, **options)
+
+    monkeypatch.setattr(onnx.shape_inference, "infer_shapes", record_size)
+    inferred = infer(model, forget=True)
+    assert dims(inferred.graph.output) == {"y": [32, 8]}
+    assert max(sizes) < 1000
+    assert inferred.graph.initializer == model.graph.initializer

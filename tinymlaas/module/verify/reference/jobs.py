@@ -147,6 +147,7 @@ def generate_vectors(files: ModelFiles, effort: Effort) -> GoldenVectors:
     if budget.contrast_count(summary):
         samples += _try_contrast_input(samples[0], lambda x: run(x)[: len(summary.outputs)])
     searched = search.calls
+    del search  # its runtime holds the weights, and so will the next one
     if summary.stateful:
         fast_reference = runner.open_fastest(watch.only_logits().tensor_ids)
         episodes = SequenceSearch(summary, generator, fast_reference.run)

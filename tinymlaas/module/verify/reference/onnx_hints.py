@@ -13,7 +13,7 @@ import numpy as np
 
 from tinymlaas.contract.models.model import ModelSummary
 from tinymlaas.models.arrays import Array
-from tinymlaas.models.onnx.graph import parse_onnx
+from tinymlaas.models.onnx.graph import copy_without_weights, parse_onnx
 from tinymlaas.models.onnx.shapes import static_shapes
 from tinymlaas.models.onnx.tree_reading import read_ensemble
 from tinymlaas.module.verify.reference import budget
@@ -83,7 +83,7 @@ class _Graph:
 
         self.nodes = model.graph.node
         self._tracer = tracer
-        self._shapes = static_shapes(infer_shapes(model).graph)
+        self._shapes = static_shapes(infer_shapes(copy_without_weights(model)).graph)
         self._constants = {initializer.name: initializer for initializer in model.graph.initializer}
 
     def _constant(self, name: str) -> Array:

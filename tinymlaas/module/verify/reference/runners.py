@@ -204,13 +204,13 @@ def _onnx_file(files: ModelFiles) -> bytes:
     from tinymlaas.models.onnx.tree_doubles import has_double_trees, with_float32_io
     from tinymlaas.models.onnx.upgrade import lower_version_numbers, with_padded_outputs
 
-    model = parse_onnx(files.source or b"")
-    remove_text_outputs(model)
-    sort_top_k(model)
-    allow_unknown_categories(model)
-    lower_version_numbers(model)
+    data = files.source or b""
+    model = parse_onnx(data)
+    notes = (*remove_text_outputs(model), *sort_top_k(model), *allow_unknown_categories(model))
+    is_changed = lower_version_numbers(model) or bool(notes)
     if has_double_trees(model):
         model = with_float32_io(model)
+        is_changed = True
     # The nodes with automatic padding, by their output, get the static form's explicit pads.
     automatic = {
         node.output[0]
@@ -228,8 +228,9 @@ def _onnx_file(files: ModelFiles) -> bytes:
         if attribute.name == "pads" and node.output[0] in automatic
     }
     set_pads(model.graph, pads)
-    shapes = {spec.name: spec.shape for spec in files.summary.outputs}
-    return with_padded_outputs(bytes(model.SerializeToString()), shapes)
+    if is_changed or pads:
+        data = bytes(model.SerializeToString())
+    return with_padded_outputs(data, {spec.name: spec.shape for spec in files.summary.outputs})
 
 
 def _tflite_file(files: ModelFiles) -> bytes:
