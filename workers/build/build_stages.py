@@ -7,7 +7,7 @@ bytes only. The stages that read samples are imported on use, since few builds h
 from __future__ import annotations
 
 from collections.abc import Sequence
-from contextlib import AbstractContextManager, nullcontext
+from contextlib import AbstractContextManager, nullcontext, suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
 
@@ -42,6 +42,7 @@ from tinymlaas.contract.module.manifest import (
 from tinymlaas.contract.module.module_record import ModuleRecord
 from tinymlaas.contract.module.own_arithmetic import OwnArithmetic
 from tinymlaas.contract.module.timing import WORK_PATH, ModuleWork, SampleWork
+from tinymlaas.contract.module.variants import has_large_weights
 from tinymlaas.contract.progress import Progress
 from tinymlaas.contract.results.report import candidate_name
 from tinymlaas.contract.tensors import Quantization
@@ -217,12 +218,18 @@ class Stages:
         """Return a context for `run`, in which an idle processor already runs the reference.
 
         It does not if the module is unlikely to be run. Nor without the sandbox, where a second
-        process would import everything again.
+        process would import everything again. For large weights the reference runs now, while the
+        build holds no copies of them yet.
         """
         target = self._task.target
         summary = self._task.summary
         may_fit = has_room(target.memory, flash=summary.weight_bytes)
         if not may_fit or why_cannot_link(target.core) or sandbox.settings().plain:
+            return nullcontext()
+        if has_large_weights(summary):
+            self._announce("running the reference")
+            with suppress(Rejection, CompilerCrashed):  # raised again if the outputs are needed
+                self._verification.load_reference(files)
             return nullcontext()
         return run_beside(lambda: self._verification.load_reference(files))
 

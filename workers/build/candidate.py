@@ -150,7 +150,7 @@ def _run_build(
             raise CompilerVersionChanged(
                 f"{job.compiler} has changed since this worker started. Restart the worker"
             )
-    files = fetch_model_files(job, tools.store)
+    files = fetch_model_files(job, tools.store, tools.given)
     stages = Stages(
         job, compiler, tools.store, tools.toolchain_cache, tools.progress, tools.pool, limits
     )

@@ -196,6 +196,7 @@ class BuiltInCompiler:
     def compile(self, task: CompileTask, model: bytes) -> CompilerOutput:
         """Compile `task` in a job of the sandbox, unless its estimate's job has done that."""
         ahead = self._compiled_ahead
+        self._compiled_ahead = None  # the files may be large, and should end with the caller's use
         description = self.describe()
         # `ahead` is (task, model, files). Its files serve only for the same task and model.
         files = ahead[2] if ahead is not None and ahead[:2] == (task, model) else None

@@ -21,6 +21,7 @@ MANY_LINUX_MACS = 250_000_000
 _FEW_MACS = 100_000  # only larger convolutions get kernels that trade flash for speed
 _MANY_MACS = 50_000_000  # QEMU takes about two seconds for these with Helium
 _MUCH_RAM_BYTES = 24 << 10
+_MANY_WEIGHT_BYTES = 64 << 20
 
 
 def variants_to_estimate(compiler: CompilerDescription, task: CompileTask) -> list[dict[str, str]]:
@@ -73,6 +74,11 @@ def is_slow_to_simulate(task: CompileTask) -> bool:
 def has_many_macs(summary: ModelSummary) -> bool:
     """Return whether one call of the module does so much work that its build is a long one."""
     return (summary.stream.macs if summary.stream else summary.macs) >= _MANY_MACS
+
+
+def has_large_weights(summary: ModelSummary) -> bool:
+    """Return whether a build takes so much memory that no second one should run beside it."""
+    return summary.weight_bytes > _MANY_WEIGHT_BYTES
 
 
 def needs_much_ram(summary: ModelSummary, target: CapabilityClass) -> bool:

@@ -8,7 +8,7 @@ they sign a module.
 from __future__ import annotations
 
 import io
-from collections.abc import Callable, Sequence, Sized
+from collections.abc import Callable, Mapping, Sequence, Sized
 from dataclasses import dataclass, replace
 from typing import Annotated, Any
 
@@ -21,6 +21,7 @@ from tinymlaas.contract.digest import digest_of
 from tinymlaas.contract.errors import CompilerCrashed, Rejection, UsageError
 from tinymlaas.contract.job.jobs import CandidateJob
 from tinymlaas.contract.models.model import ModelFormat, ModelSummary
+from tinymlaas.data.user_files.excerpts import UserFile
 from tinymlaas.data.user_files.npz import Npz
 from tinymlaas.data.user_files.zip_files import ZipLimits
 from tinymlaas.models.arrays import Array
@@ -127,17 +128,23 @@ class Reference:
         return replace(self, vectors=self.vectors.select(slice(count)), second=second)
 
 
-def fetch_model_files(job: CandidateJob, store: ObjectStore) -> ModelFiles:
+def fetch_model_files(
+    job: CandidateJob, store: ObjectStore, user_files: Mapping[str, UserFile] | None = None
+) -> ModelFiles:
     """Fetch a job's model from the store: the static-shape version, and the user's original.
+
+    A file that is in memory among the `user_files`, by its digest, is not read a second time.
 
     Raises:
         ObjectUnusable: one of them is missing or damaged.
     """
-    static = store.get(keys.blob(job.static_digest))
-    source = None
-    if job.source_digest != job.static_digest:
-        source = store.get(keys.blob(job.source_digest))
-    return ModelFiles(job.task.summary, static, source, job.signature)
+
+    def fetch(digest: str) -> bytes:
+        file = (user_files or {}).get(digest)
+        return (file and file.data) or store.get(keys.blob(digest))
+
+    source = fetch(job.source_digest) if job.source_digest != job.static_digest else None
+    return ModelFiles(job.task.summary, fetch(job.static_digest), source, job.signature)
 
 
 def make_reference(files: ModelFiles) -> Reference:

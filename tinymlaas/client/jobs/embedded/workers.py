@@ -16,6 +16,8 @@ from tinymlaas.contract.job.pool_messages import (
     TaskSent,
     TaskStatus,
 )
+from tinymlaas.contract.job.task_adapter import decode_task
+from tinymlaas.contract.module.variants import has_large_weights
 from tinymlaas.contract.wire import MAX_TRUSTED_BYTES, parse
 from tinymlaas.scheduler.ports import Confirmed
 from tinymlaas.system import guardian
@@ -35,11 +37,18 @@ def _count_processors() -> int:
     return os.cpu_count() or 1
 
 
+def _is_large_build(task: PoolTask) -> bool:
+    kind, work = decode_task(task.work)
+    job = kind.candidate(work)
+    return job is not None and has_large_weights(job.task.summary)
+
+
 class Workers:
     """A `scheduler.ports.PoolSender` that runs the tasks of all pools locally, two at a time.
 
     `start_queued_tasks` starts the tasks that were sent: of those sent together, the one with the
-    lowest position goes first. Threads start with the first task.
+    lowest position goes first. Threads start with the first task. Builds of large models take
+    turns, since each holds several copies of the weights.
     """
 
     def __init__(
@@ -70,6 +79,7 @@ class Workers:
         self._running: dict[str, guardian.TaskProcessScope] = {}
         # The ids of running tasks that were cancelled, and have not ended yet.
         self._killed: set[str] = set()
+        self._large_build: str | None = None  # the id of the one that is running
         self._count = itertools.count()
         self._threads = 0
         self._side_threads = 0  # those of `run_if_idle`
@@ -112,7 +122,7 @@ class Workers:
     def run_if_idle(self, step: Callable[[], None]) -> None:
         """Start a `step` of a running task in a thread of its own, if a processor is idle."""
         with self._condition:
-            tasks = len(self._sent) + len(self._waiting) + len(self._running)
+            tasks = len(self._sent) + len(self._list_startable()) + len(self._running)
             if self._closed or min(tasks, _THREADS) + self._side_threads >= self._processors:
                 return
             self._side_threads += 1
@@ -186,6 +196,8 @@ class Workers:
         finally:
             with self._condition:
                 del self._running[task.task_id]
+                if self._large_build == task.task_id:
+                    self._large_build = None
                 killed = task.task_id in self._killed
                 self._killed.discard(task.task_id)
                 self._condition.notify_all()
@@ -196,13 +208,24 @@ class Workers:
         with self._condition:
             self._condition.wait_for(lambda: self._can_start_task() or self._closed)
             if not self._closed:
-                _, _, task = self._waiting.pop(0)
+                _, _, task = self._waiting.pop(self._list_startable()[0])
+                if _is_large_build(task):
+                    self._large_build = task.task_id
                 self._running[task.task_id] = guardian.TaskProcessScope()
                 return task
             return None
 
     def _can_start_task(self) -> bool:
-        return bool(self._waiting) and len(self._running) + self._side_threads < self._processors
+        has_processor = len(self._running) + self._side_threads < self._processors
+        return has_processor and bool(self._list_startable())
+
+    def _list_startable(self) -> list[int]:
+        """Return the positions of the waiting tasks that no large build holds back."""
+        return [
+            position
+            for position, (_, _, task) in enumerate(self._waiting)
+            if self._large_build is None or not _is_large_build(task)
+        ]
 
     def _report_task_end(self, end: TaskEnd) -> None:
         self._tell(TaskEnded(id=f"{end.task_id}-end", source=SOURCE, data=end).to_json())

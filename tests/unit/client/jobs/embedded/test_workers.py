@@ -3,16 +3,19 @@
 from __future__ import annotations
 
 import json
+import queue
 import threading
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
 
+from tests.support.scheduler.facts import BOARD, compiler, inspection, summary
 from tinymlaas.client.jobs.embedded.task_logs import run_task
 from tinymlaas.client.jobs.embedded.workers import Workers
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.job.pool_messages import (
+    BuildTask,
     InspectTask,
     ModelFile,
     PoolTask,
@@ -20,7 +23,10 @@ from tinymlaas.contract.job.pool_messages import (
     TaskSent,
     TaskStatus,
 )
+from tinymlaas.contract.tensors import DType
 from tinymlaas.scheduler.dispatch.messages import kill_message
+from tinymlaas.scheduler.rules.candidate_jobs import make_job
+from tinymlaas.scheduler.rules.candidates import Candidate
 from tinymlaas.system import fork_server, guardian
 
 SECONDS = 60.0
@@ -208,3 +214,36 @@ def test_stopped_task_is_not_reported_as_failed(
     with scope.track_children():
         run_task(task("a"), do, tmp_path / "logs", remarks.append)
     assert ["has failed" in each for each in remarks] == [True] * (not stopped)
+
+
+def make_build(name: str, weight_bytes: int) -> PoolTask:
+    model = inspection(summary(weight_bytes, Relu=DType.FLOAT32))
+    candidate = Candidate(compiler("cc"), "generated")
+    job = make_job(candidate, model, name=name, target=BOARD, shapes={}, service="s")
+    work = BuildTask(job=job, version="1", build="b")
+    return task(name).model_copy(update={"work": work})
+
+
+def test_builds_of_large_models_take_turns_and_a_small_one_passes_them() -> None:
+    begun: queue.Queue[str] = queue.Queue()
+    may_end = {name: threading.Event() for name in ("large", "larger", "small")}
+
+    def build(asked: PoolTask) -> TaskEnd:
+        assert isinstance(asked.work, BuildTask)
+        begun.put(name := asked.work.job.task.name)
+        assert may_end[name].wait(SECONDS)
+        return ended(asked)
+
+    workers = Workers(build, lambda _: None, lambda _: None, lambda _: 0, pytest.fail)
+    try:
+        for name, weight_bytes in (("large", 100 << 20), ("larger", 200 << 20), ("small", 1 << 20)):
+            sent = TaskSent(id="t", source="s", data=make_build(name, weight_bytes))
+            workers.send("cc", sent.to_json(), lambda error: None)
+        workers.start_queued_tasks()
+        assert {begun.get(timeout=SECONDS) for _ in range(2)} == {"large", "small"}
+        may_end["large"].set()
+        assert begun.get(timeout=SECONDS) == "larger"
+    finally:
+        for event in may_end.values():
+            event.set()
+        workers.close(wait=True)
