@@ -172,8 +172,12 @@ def _skip_reason(
     by_modelled_cycles = [*order.race.of(order.objective)] == [Objective.LATENCY]
     if not by_modelled_cycles or order.measure:
         return None
-    # All variants compute the same integers, so none comes nearer to onnxruntime's floats.
-    equally_near = task.summary.format is ModelFormat.ONNX and task.summary.quantised
+    # All variants compute the same integers, so none comes nearer to onnxruntime's floats. Where a
+    # layer quantises its own input, only chance decides which values round to the next step.
+    is_dynamic = any(use.name == "DynamicQuantizeLinear" for use in task.summary.operators)
+    equally_near = task.summary.format is ModelFormat.ONNX and (
+        task.summary.quantised or is_dynamic
+    )
     # The loss of accuracy is measured later, and is the same for all bit-exact variants.
     exact = (first.equal or equally_near) if limits.loss is None else first.bit_exact
     usable = first.status is CandidateStatus.VERIFIED and within_limits

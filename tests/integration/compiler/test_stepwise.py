@@ -24,6 +24,7 @@ from tinymlaas.module.golden_vectors import decode_golden, split_samples
 from tinymlaas.module.verify.replay.archive_run import verify_golden
 from tinymlaas.module.verify.run import RunResult
 from tinymlaas.storage import keys
+from tinymlaas.workers.build.verification import layer_probe
 from tinymlaas.workers.compilers.built_in_compiler import BuiltInCompiler
 from tinymlaas.workers.compilers.native import plugin as native
 
@@ -118,6 +119,22 @@ def test_layerwise_check_finds_a_fault_after_the_last_rounding(monkeypatch, cach
 def test_layerwise_check_finds_a_fault_absent_from_the_probe_build(monkeypatch, cache):
     reason, _ = planted(monkeypatch, halves(), cache, DequantizeLayer, probe_too=False)
     assert "different results when it keeps its tensors" in reason
+
+
+@pytest.mark.slow
+def test_the_probe_of_a_dynamically_quantised_model_returns_only_outputs(monkeypatch, cache):
+    n = Net(1, 2, 8, 8)
+    x = n("DequantizeLinear", *n("DynamicQuantizeLinear", n("Tanh", "x"), results=3))
+    run_module = layer_probe.run_module
+    returned_tensors = []
+
+    def count_tensors(library, name, target, module, samples, **options):
+        returned_tensors.append(len(module.outputs))
+        return run_module(library, name, target, module, samples, **options)
+
+    monkeypatch.setattr(layer_probe, "run_module", count_tensors)
+    archive_of(n.model(n("Tanh", x)), cache)
+    assert returned_tensors == [1]
 
 
 @pytest.mark.pairwise(each=1)

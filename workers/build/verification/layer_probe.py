@@ -30,7 +30,7 @@ from tinymlaas.contract.module.compiler import ArenaTensor, Compiled, CompilerDe
 from tinymlaas.contract.module.variants import is_slow_to_simulate
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.numerics import compare
-from tinymlaas.models.onnx.quantised import has_quantised_activations
+from tinymlaas.models.onnx.quantised import STATIC_ROUNDING, has_quantised_activations
 from tinymlaas.module.golden_vectors import Vectors, split_samples, stack
 from tinymlaas.module.toolchain.firmware import CannotLink
 from tinymlaas.module.toolchain.static_library import build_library
@@ -108,6 +108,12 @@ def is_mixed(summary: ModelSummary) -> bool:
 def needs_probe(summary: ModelSummary) -> bool:
     """Return whether even a right module of this model is verified by a second build."""
     return has_quantised_activations(summary) or is_mixed_tflite(summary)
+
+
+def _rounds_only_dynamically(summary: ModelSummary) -> bool:
+    """Return whether an ONNX model quantises, but has no tensor at which a stretch could begin."""
+    has_fixed_scales = any(use.name in STATIC_ROUNDING for use in summary.operators)
+    return has_quantised_activations(summary) and not has_fixed_scales
 
 
 @dataclass(frozen=True)
@@ -239,6 +245,8 @@ class LayerProbe:
                 "layer's output to compare with the model's"
             )
         compiled = output.compiled
+        if _rounds_only_dynamically(task.summary):  # the build then serves only to confirm outputs
+            compiled = compiled.model_copy(update={"taps": ()})
         # Stand-ins replace a library that only the user has.
         if has_stand_ins(compiled):  # like the module itself, it runs only on the host
             compiled = link_stand_ins(compiled)
