@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from dataclasses import replace
+from importlib import import_module
 
 import numpy as np
 import pytest
@@ -122,9 +123,12 @@ def test_layerwise_check_finds_a_fault_absent_from_the_probe_build(monkeypatch, 
 
 
 @pytest.mark.slow
-def test_the_probe_of_a_dynamically_quantised_model_returns_only_outputs(monkeypatch, cache):
-    n = Net(1, 2, 8, 8)
-    x = n("DequantizeLinear", *n("DynamicQuantizeLinear", n("Tanh", "x"), results=3))
+def test_a_dynamically_quantised_models_probe_returns_only_outputs(monkeypatch, cache, tmp_path):
+    n = Net(4, 16)
+    x = n("Tanh", n("MatMul", "x", n.weights(16, 16)))
+    (original := tmp_path / "float.onnx").write_bytes(n.model(n("MatMul", x, n.weights(16, 8))))
+    quantize_dynamic = import_module("onnxruntime.quantization").quantize_dynamic
+    quantize_dynamic(original, model := tmp_path / "dynamic.onnx")
     run_module = layer_probe.run_module
     returned_tensors = []
 
@@ -133,7 +137,7 @@ def test_the_probe_of_a_dynamically_quantised_model_returns_only_outputs(monkeyp
         return run_module(library, name, target, module, samples, **options)
 
     monkeypatch.setattr(layer_probe, "run_module", count_tensors)
-    archive_of(n.model(n("Tanh", x)), cache)
+    archive_of(model.read_bytes(), cache)
     assert returned_tensors == [1]
 
 
