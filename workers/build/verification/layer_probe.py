@@ -125,6 +125,7 @@ class LayerProbe:
     `exact` means that the compiler promises the same bits as the reference.
     `stepwise` asks for a comparison in stretches, which mixed models and quantised ONNX always get.
     An `emulated` module computes quantised layers in float, so nothing is promised of it.
+    An `optional` comparison is given up if one run cannot record all tensors.
     """
 
     job: CandidateJob
@@ -134,6 +135,7 @@ class LayerProbe:
     cache: Path
     stepwise: bool = False
     emulated: bool = False
+    optional: bool = False
 
     @property
     def can_compare_layers(self) -> bool:
@@ -202,7 +204,12 @@ class LayerProbe:
         compiled, link = self._build(HOST if on_host else task.target)
         recorded = (*compiled.outputs, *(inner_tensor.tensor for inner_tensor in compiled.taps))
         # Each linked program returns one group of the tensors, since all may be too large at once.
-        runs = [*map(link, group_tensors(recorded))]
+        groups = group_tensors(recorded)
+        if self.optional and len(groups) > 1:
+            raise CannotProbe(
+                "the tensors between the model's layers are too large to compare them quickly"
+            )
+        runs = [*map(link, groups)]
         batches = plan_batches(vectors.samples, recorded)
         samples = split_samples(vectors.inputs, vectors.samples)
         batches_reset_state = task.summary.stateful and len(batches) > 1

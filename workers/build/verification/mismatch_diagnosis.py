@@ -31,12 +31,15 @@ def find_bad_layer(
     Returns the comparison of the layers, if there is one, and a sentence for the user.
     A passing module stores that comparison, and the same inputs must always give the same archive.
     So a crash or a time limit is raised, unless the module has `failed` and will not be stored.
+    Its verdict does not depend on the comparison, so a passing module with large tensors gets none.
     """
     if setup.compiler is None or not can_probe(setup.compiler):
         return None, ""
     setup.say("comparing layer by layer")
     exact = setup.requires_same_bits(reference)
-    probe = LayerProbe(setup.job, setup.compiler, setup.files.static, exact, setup.cache)
+    probe = LayerProbe(
+        setup.job, setup.compiler, setup.files.static, exact, setup.cache, optional=not failed
+    )
     try:
         layers = probe.compare_by_layer(vectors, outputs).layers
     except MachineFault:

@@ -19,6 +19,7 @@ from tinymlaas.contract.module.manifest import Layers
 from tinymlaas.contract.results.report import CandidateStatus
 from tinymlaas.module.archive import read_archive
 from tinymlaas.storage import keys
+from tinymlaas.workers.build.verification import layer_batches
 from tinymlaas.workers.compilers.interface import CompilerOutput
 
 Planting = Callable[[str], None]
@@ -89,6 +90,21 @@ def test_inexact_module_records_its_first_differing_layer(
     assert layers.first is not None
     assert (layers.first.layer, layers.first.operator) == (2, "CONV_2D")
     assert (layers.tensors, layers.compared, layers.exact) == (5, 5, 2)
+
+
+@pytest.mark.slow
+def test_layers_that_outgrow_one_run_are_compared_only_for_a_wrong_module(
+    plant: Callable[..., None], cache: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(layer_batches, "_MAX_BATCH_BYTES", 64)
+    plant("CONV_2D 2", 0.98)
+    near, store, _ = build_with(InThisProcess(exact=False), five_layers(), "n", cache, "portable")
+    assert near.archive_digest is not None
+    archive = read_archive(store.get(keys.module_archive(near.archive_digest)))
+    assert archive.manifest.verification is not None
+    assert archive.manifest.verification.layers is None
+    wrong, _, _ = build_with(InThisProcess(), five_layers(), "n", cache, "portable")
+    assert "first differs at layer 2 CONV_2D " in wrong.report.reasons[1]
 
 
 def test_correct_module_skips_the_layer_comparison(cache: Path) -> None:
