@@ -37,6 +37,7 @@ from tinymlaas.targets.speed import scale_data_waits, wait_cycles
 # estimate may be wrong for the smallest layers.
 _TRUSTED_SHARE = 0.5
 _NOISE_CYCLES = 5_000
+_MAX_SCALAR_MACS = 5_000_000_000
 
 
 def hold_back_variants(plan: Plan, descriptions: Sequence[CompilerDescription]) -> None:
@@ -186,6 +187,8 @@ def _skip_reason(
     reason = None if first.cycles is None else why_slower(variant, first.cycles, waits)
     if task.target.core.hosted and variant.extra_cycles > first.comparable_cycles:
         reason = "it has no vector kernels"
+        # Verifying plain ones would take many minutes, for a mere chance of a smaller error.
+        exact = exact or task.summary.macs > _MAX_SCALAR_MACS
     return reason if usable and exact else None
 
 
