@@ -2,16 +2,24 @@
 
 from __future__ import annotations
 
+from types import SimpleNamespace
+
 import pytest
 
+from tests.support.scheduler.facts import summary
 from tests.support.scheduler.races import notes, raced
+from tests.support.scheduler.world import request
 from tests.unit.scheduler.variants_farm import SAME, SLOWER, farm
+from tinymlaas.contract.device import CapabilityClass, Core
 from tinymlaas.contract.errors import ReasonCode
+from tinymlaas.contract.job.jobs import VariantEstimate
 from tinymlaas.contract.module.manifest import RegionUse
 from tinymlaas.contract.module.timing import Work
 from tinymlaas.contract.requests.objective import Objective
 from tinymlaas.contract.requests.race import Limits, Race
-from tinymlaas.contract.results.report import CandidateStatus
+from tinymlaas.contract.results.report import CandidateReport, CandidateStatus
+from tinymlaas.contract.tensors import DType
+from tinymlaas.scheduler.rules.waiting_variants import _skip_reason
 
 # Half of the extra cycles, less 5,000, must exceed 2% of the first build's.
 TRACED = {"cycles": 1_000_000, "work": Work(cycles=900_000)}
@@ -169,3 +177,30 @@ def test_a_variant_is_compared_with_the_build_for_the_limit_on_ram(
     raced(world, race=Race(limits=Limits(ram_bytes=5)))
     candidates = world.records["t", "j"].data.result.candidates
     assert [report.options["specialise"] for report in candidates] == specialised
+
+
+@pytest.mark.parametrize(
+    ("operator", "macs", "is_skipped"),
+    [
+        ("MatMul", 5_000_000_000, False),
+        ("MatMul", 5_000_000_001, True),
+        ("DynamicQuantizeLinear", 100_000_000, True),
+    ],
+)
+def test_a_near_build_spares_a_scalar_variant_only_of_a_huge_or_dynamically_quantised_model(
+    operator, macs, is_skipped
+):
+    model = summary(**{operator: DType.FLOAT32}).model_copy(update={"macs": macs})
+    task = SimpleNamespace(summary=model, target=CapabilityClass(core=Core.HOST))
+    near = CandidateReport(
+        compiler="acme",
+        kernels="generated",
+        status=CandidateStatus.VERIFIED,
+        action_digest="a" * 64,
+        max_rel_error=0.01,
+        comparable_cycles=macs // 4,
+    )
+    scalar = VariantEstimate(options={"objective": "flash"}, extra_cycles=macs - macs // 4)
+    plan = SimpleNamespace(order=request("t", "j").data)
+    reason = _skip_reason(plan, task, near, scalar, None, within_limits=True)
+    assert reason == ("it has no vector kernels" if is_skipped else None)

@@ -8,7 +8,6 @@ import platform
 import runpy
 import subprocess
 import zipfile
-from importlib import import_module
 from pathlib import Path
 
 import numpy as np
@@ -17,7 +16,6 @@ import pytest
 from tests.integration.scheduler.services import MLPERF
 from tests.support.cli.runner import Cli
 from tests.support.compiler.float_branches import Branches
-from tests.support.compiler.onnx_networks import Net
 from tests.support.compiler.operators.running import Oracle
 from tests.support.models import mlperf
 from tests.support.optional import optional
@@ -253,16 +251,3 @@ def test_mlperf_tiny_on_every_core(cli, board_name, name, kind):
     report = chosen(ran.json)
     assert report["status"] == "verified"
     assert report["bit_exact"] if kind == "int8" else report["max_rel_error"] <= 1e-4
-
-
-@pytest.mark.slow
-def test_a_large_dynamically_quantised_model_is_built_once_although_it_is_only_near(user):
-    net = Net(128, 384)
-    x = "x"
-    for _ in range(3):
-        x = net("Erf", net("MatMul", x, net.weights(384, 384) / 8))
-    (original := user.home / "encoder_float.onnx").write_bytes(net.model(x))
-    quantize_dynamic = import_module("onnxruntime.quantization").quantize_dynamic
-    quantize_dynamic(original, model := user.home / "encoder.onnx")
-    result = user("compile", model, "--board", "host", "--compiler", "native", "--json").json
-    assert [report.verdict for report in CompileResult(**result).candidates] == ["near"]
