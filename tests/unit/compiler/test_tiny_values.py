@@ -148,6 +148,9 @@ def test_the_state_of_a_loop_is_flushed(target, tmp_path):
         (lambda n, average: n("Log", n("Add", average, 1e-35)), False),
         (lambda n, average: n("Cast", n("Greater", average, 0.0), to=1), False),
         (lambda n, average: n("Cast", n("Greater", average, 0.5), to=1), True),
+        (lambda n, average: n("Mul", average, 1e30), False),
+        (lambda n, average: n("Div", average, 1e-30), False),
+        (lambda n, average: n("MatMul", average, 1e30 * np.eye(8)), False),
     ],
 )
 def test_a_state_is_flushed_only_if_no_later_step_can_tell(end, is_flushed, tmp_path):
@@ -180,3 +183,16 @@ def test_subnormal_weights_are_flushed_only_if_no_later_step_can_tell(end, is_fl
     with expect_subnormal_operands(not is_flushed):
         (output,) = module.run([x])
     np.testing.assert_allclose(output, reference(model, [x])[0], 1e-5, 1e-30)
+
+
+def test_tiny_weights_of_a_huge_input_stay(tmp_path):
+    n = Net(1, 4)
+    weights = n.rng.uniform(1, 2, (2, 4))
+    weights[:, 0] *= 2e-31  # for a star's mass in kilograms
+    weights[:, 1] *= SMALLEST_NORMAL / 4  # for an input that training has ignored
+    model = n.model(n("Gemm", n("Abs", "x"), weights, np.ones(2), transB=1))
+    x = np.float32([[2e30, 1, 1, 1]])
+    module = Module(compile_net(model), tmp_path)
+    with expect_subnormal_operands(False):
+        (output,) = module.run([x])
+    np.testing.assert_allclose(output, reference(model, [x])[0], 1e-5)
