@@ -191,6 +191,8 @@ PYTHON = BuildSystem(
         "runtime/check.c": "python/check.c",
     },
     "pip install {path}/",  # without a slash, pip would look for a package of that name on PyPI
+    # pip takes a name with a hyphen for a numbered release, and would reuse its cached wheel.
+    result="{package}_{system}",
     cores=_LINUX,
     board="raspberry-pi-5 or host",
     links=_LINUX,

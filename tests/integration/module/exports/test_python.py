@@ -104,8 +104,8 @@ def _compile(user: Cli, folder: Path, model: bytes, *options: str) -> Path:
     (folder / "net.onnx").write_bytes(model)
     ran = user(*_COMPILE, *_NATIVE, *options, cwd=folder)
     assert ran.status == 0, ran.err
-    assert "pip install net-python/\n" in ran.out
-    return folder / "net-python"
+    assert "pip install net_python/\n" in ran.out
+    return folder / "net_python"
 
 
 def _run_reference(package: Path, **inputs: np.ndarray) -> list[np.ndarray]:
@@ -234,12 +234,24 @@ def test_build_with_a_wrong_output_is_not_installed(model, modules: Modules, tmp
 
 
 @pytest.mark.slow
+def test_pip_reuses_no_wheel_of_an_earlier_export(modules: Modules, tmp_path: Path) -> None:
+    package = exported(modules("digits", "host"), "python", tmp_path)
+    requirement = f"digits @ {package.as_uri()}"  # as `pip freeze` writes it
+    options = ("--no-index", "--no-deps", "--cache-dir", tmp_path / "cache")
+    for site in ("first", "second"):
+        (package / "NOTICE.txt").write_text(site)
+        target = ("--target", tmp_path / site)
+        run(sys.executable, "-m", "pip", "install", requirement, *options, *target, cwd=tmp_path)
+        assert (tmp_path / site / "digits-1.0.0.dist-info/NOTICE.txt").read_text() == site
+
+
+@pytest.mark.slow
 def test_new_environment_gets_only_numpy_and_runs_the_model(tmp_path: Path) -> None:
     model = MODELS["real"][0]
     module = tinymlaas.compile(model, "host", tmp_path, compiler="native", first=True)
     export = module.export("python", version="2.1.0")
     # The HTTP API sends the folder as a ZIP file.
-    zipped = shutil.make_archive(export.path, "zip", tmp_path, "digits-python")
+    zipped = shutil.make_archive(export.path, "zip", tmp_path, "digits_python")
     run(sys.executable, "-m", "venv", tmp_path / "venv")
     python = (tmp_path / "venv/bin/python", "-I")
     run(*python, "-m", "pip", "install", zipped)
@@ -321,7 +333,7 @@ def test_plugins_module_with_float16_passes_its_check(user: Cli, tmp_path: Path)
     (tmp_path / "net.onnx").write_bytes(model.SerializeToString())
     ran = user(*_COMPILE, "--compiler", "elementwise", cwd=tmp_path, TINYMLAAS_COMPILERS="plugin")
     assert ran.status == 0, ran.err
-    (output,) = _install(tmp_path / "net-python").Model().run(np.arange(16) / 4)
+    (output,) = _install(tmp_path / "net_python").Model().run(np.arange(16) / 4)
     np.testing.assert_array_equal(output, -np.arange(16) / 4)
 
 
@@ -353,7 +365,7 @@ def test_cross_compiler_builds_a_checked_wheel(board, compiler, tag, user: Cli, 
     options = ("--board", board, "--first", "--export", "python", *_NATIVE)
     ran = user("compile", "net.onnx", *options, cwd=tmp_path)
     assert ran.status == 0, ran.err
-    command = ("wheel", "-v", tmp_path / "net-python", "-w", tmp_path)
+    command = ("wheel", "-v", tmp_path / "net_python", "-w", tmp_path)
     assert "but gcc builds for x86_64" in _run_pip(*command).stderr
     pip = _run_pip(*command, CC=compiler)
     assert "5 of 5 golden samples are right" in pip.stderr
