@@ -26,10 +26,12 @@ def render_loader(
     Each ``@KEY@`` in it is replaced by the value of that name, and a line ``@include FILE@`` by
     another template.
     """
+    # Python would read JSON's escape of a character beyond U+FFFF as two broken characters.
+    write_literal = ascii if template.endswith(".py") else json.dumps
     values = {
         "NAME": name,
-        "INPUTS": json.dumps([*map(_describe, inputs)]),
-        "OUTPUTS": json.dumps([*map(_describe, outputs)]),
+        "INPUTS": write_literal([*map(_describe, inputs)]),
+        "OUTPUTS": write_literal([*map(_describe, outputs)]),
         **further_values,
     }
     text = re.sub(r"@include (\S+)@\n", lambda match: _read(match[1]), _read(template))
@@ -41,12 +43,12 @@ def _read(template: str) -> str:
 
 
 def _describe(tensor: ArenaTensor) -> dict[str, object]:
-    """Describe a tensor for the loaders, using only values whose JSON is also valid Python."""
+    """Describe a tensor for the loaders, in values that both JSON and Python can write."""
     spec = tensor.spec
     description: dict[str, object] = {
         "name": spec.name,
         "dtype": spec.dtype.value,
-        "shape": spec.shape,
+        "shape": list(spec.shape),
     }
     if spec.quantization is not None:
         description |= {
