@@ -10,7 +10,7 @@ from rich.progress import Progress as Bar
 
 from tinymlaas.cli.output import Output
 from tinymlaas.cli.progress import LineProgress
-from tinymlaas.client.reports.progress.spinner import _SpinnerProgress
+from tinymlaas.client.reports.progress.spinner import _SpinnerProgress, open_spinner_display
 from tinymlaas.contract.codes import Code
 from tinymlaas.contract.progress import PrefixedProgress
 from tinymlaas.targets.catalog import BoardList
@@ -103,6 +103,16 @@ def test_progress_timer_stops_with_its_stage_and_old_rows_are_hidden() -> None:
     assert {task.finished_time for task in candidates} == {1.0}
     assert sum(task.visible for task in candidates) == 10
     assert (idle.description, idle.visible) == ("working", True)
+
+
+def test_a_long_stage_leaves_room_for_the_marks_and_clocks() -> None:
+    screen = io.StringIO()
+    console = Console(file=screen, force_terminal=True, color_system=None, width=60)
+    with open_spinner_display(console, capture_output=False) as spinners:
+        spinners.stage("so far", "not yet verified " * 5 + "last-word")
+        spinners.end("model", "inspected")
+    assert "✓ model" in screen.getvalue()
+    assert "last-word" in screen.getvalue()
 
 
 def test_a_long_silence_repeats_the_latest_stage(stderr: Callable[[bool], Stream]) -> None:

@@ -9,6 +9,7 @@ from collections.abc import Iterable, Iterator
 from rich.console import Console, RenderableType
 from rich.progress import Progress as Bar
 from rich.progress import SpinnerColumn, Task, TaskID, TextColumn, TimeElapsedColumn
+from rich.table import Column
 from rich.text import Text
 
 from tinymlaas.client.reports.progress.condensed import CandidateCount
@@ -27,7 +28,8 @@ def open_spinner_display(console: Console, *, capture_output: bool = True) -> It
     columns = (
         _Spinner(),
         TextColumn("{task.description}", markup=False),
-        TextColumn("{task.fields[what]}", style="cyan", markup=False),
+        # A long text wraps. Otherwise it would push the spinners and clocks off the screen.
+        TextColumn("{task.fields[what]}", style="cyan", markup=False, table_column=Column()),
         TimeElapsedColumn(),
     )
     with Bar(
