@@ -16,6 +16,7 @@ import pytest
 from tests.integration.scheduler.services import MLPERF
 from tests.support.cli.runner import Cli
 from tests.support.compiler.float_branches import Branches
+from tests.support.compiler.onnx_networks import Net
 from tests.support.compiler.operators.running import Oracle
 from tests.support.models import mlperf
 from tests.support.optional import optional
