@@ -142,7 +142,8 @@ def test_the_state_of_a_loop_is_flushed(target, tmp_path):
     ("end", "is_flushed"),
     [
         (lambda n, average: n("Div", "x", n("Sqrt", average)), False),
-        (lambda n, average: n("Div", "x", n("Add", n("Sqrt", average), 1e-12)), True),
+        (lambda n, average: n("Div", "x", n("Add", n("Sqrt", average), 1e-12)), False),
+        (lambda n, average: n("Div", "x", n("Sqrt", n("Add", average, 1e-12))), True),
         (lambda n, average: n("Log", average), False),
         (lambda n, average: n("Log", n("Max", average, 1e-10)), True),
         (lambda n, average: n("Log", n("Add", average, 1e-35)), False),

@@ -4,9 +4,9 @@ Many processors of Linux machines are slow on subnormal numbers. A state decays 
 while its input is silent, and weight decay leaves them in dead filters.
 
 A zero in place of a tiny number matters only at a *singular* step, such as a division by that
-number, its logarithm, its sign, or its product with a huge constant. So this is a forward data-flow
-analysis. It follows the flushed tensors until a step *absorbs* the difference, as the sum with a
-bias or an epsilon does.
+number, its logarithm, root or sign, or its product with a huge constant. So this is a forward
+data-flow analysis. It follows the flushed tensors until a step *absorbs* the difference, as the sum
+with a bias or an epsilon does.
 A layer that is not known to be continuous at zero counts as singular.
 """
 
@@ -28,10 +28,10 @@ from tinymlaas.compiler.layers.matmul import MatMulF32Layer
 from tinymlaas.compiler.layers.steps import Program, Step
 from tinymlaas.compiler.passes.sensitivity import KEEPING_NOISE_SMALL
 
-_MIN_OFFSET = 2.0**-40  # just below 1e-12, the smallest usual epsilon; far above the root of `TINY`
+_MIN_OFFSET = 2.0**-40  # just below 1e-12, the smallest usual epsilon
 _MAX_FACTOR = 2.0**32  # its product with `TINY` is still far below `_MIN_OFFSET`
 _MIN_NORMAL = 2.0**-126
-_SINGULAR_FUNCTIONS = ("ceil", "floor", "log", "reciprocal", "rsqrt")
+_SINGULAR_FUNCTIONS = ("ceil", "floor", "log", "reciprocal", "rsqrt", "sqrt")
 _ABSORBING_FUNCTIONS = ("cos", "exp", "logistic", "softplus")  # they are far from zero at zero
 _COMPARISONS = ("equal", "not_equal", "greater", "greater_equal", "less", "less_equal")
 _LINEAR = f32.ConvolutionF32 | FilterBankLayer | FourierLayer
@@ -158,7 +158,7 @@ def _is_singular(program: Program, step: Step, is_reached: list[bool], by_value:
             return is_divisor or (by_value and _has_huge_factor(program, step))
         case UnquantisedLayer(kind="pow"):
             exponents = program.values[step.inputs[1]].data
-            return not by_value or exponents is None or bool(exponents.min() < 0.5)
+            return not by_value or exponents is None or bool(exponents.min() < 1)
         case UnquantisedLayer(kind=kind) if kind in _COMPARISONS:
             return not _absorbs(program, step, by_value)
         case UnquantisedLayer(kind="select" | "is_nan") | MinMaxLayer(index=None):
