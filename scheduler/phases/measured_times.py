@@ -13,6 +13,7 @@ from tinymlaas.contract.job.jobs import Outcome
 from tinymlaas.contract.job.pool_messages import TaskEnd, TimeTask
 from tinymlaas.contract.module.manifest import Level
 from tinymlaas.contract.module.timing import NATIVE_MACHINES, Times
+from tinymlaas.contract.module.variants import has_many_macs
 from tinymlaas.contract.results.report import CandidateReport, CandidateStatus
 from tinymlaas.scheduler.dispatch.pools import KnownPools
 from tinymlaas.scheduler.rules.plan import Plan
@@ -20,10 +21,12 @@ from tinymlaas.scheduler.work_items import WorkItem
 from tinymlaas.targets.speed import with_time
 
 
-def _rival_modules(reports: Iterable[CandidateReport], *, limited: bool = False) -> dict[str, str]:
+def _rival_modules(
+    reports: Iterable[CandidateReport], *, also_alone: bool = False
+) -> dict[str, str]:
     """Return the compiler of each module to time, by the module's digest.
 
-    A module without rivals is timed only if the order has a time limit, which `limited` says.
+    A module without rivals is timed only with `also_alone`.
     """
     compiler_by_module = {
         report.module_digest: report.compiler
@@ -33,13 +36,18 @@ def _rival_modules(reports: Iterable[CandidateReport], *, limited: bool = False)
         and report.module_digest
     }
     return (
-        dict(sorted(compiler_by_module.items())) if len(compiler_by_module) > 1 or limited else {}
+        dict(sorted(compiler_by_module.items()))
+        if len(compiler_by_module) > 1 or also_alone
+        else {}
     )
 
 
 def timing_work_item(plan: Plan, pools: KnownPools) -> WorkItem | None:
     """Return the work of timing the candidates, for a pool that has built one of them."""
-    modules = _rival_modules(plan.reports(), limited=plan.order.race.limits.seconds is not None)
+    # A large model often has one candidate only, and timing it adds little to its job.
+    is_large = any(row.summary and has_many_macs(row.summary) for row in plan.table)
+    has_time_limit = plan.order.race.limits.seconds is not None
+    modules = _rival_modules(plan.reports(), also_alone=is_large or has_time_limit)
     # There is nothing to time, or stored times already cover all the modules.
     if all(r.milliseconds for r in plan.reports() if r.module_digest in modules):
         return None

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from tests.support.scheduler.facts import compiler
 from tests.support.scheduler.world import Worker, World, built, ended, request
 from tinymlaas.contract.device import Core
@@ -46,6 +48,14 @@ def test_faster_measured_candidate_wins_though_it_is_larger():
     assert [task.work.kind for _, _, task in world.started] == ["build", "build", "time"]
     assert (end.result.chosen, fast.milliseconds, fast.cycle_level) == (1, 1.0, "measured")
     assert slow.lost == "4,800,000 measured nanoseconds, 4.8 times the chosen one's 1,000,000"
+
+
+@pytest.mark.parametrize(("many_macs", "kinds"), [(1 << 60, ["build"]), (0, ["build", "time"])])
+def test_only_a_large_models_single_candidate_is_timed(many_macs, kinds, monkeypatch):
+    monkeypatch.setattr("tinymlaas.contract.module.variants._MANY_MACS", many_macs)
+    world = raced(compiler="cc")
+    ended(world)
+    assert [task.work.kind for _, _, task in world.started] == kinds
 
 
 def test_stored_times_need_no_worker():
