@@ -13,6 +13,9 @@ from tinymlaas.contract.device import CapabilityClass, Core
 from tinymlaas.module.toolchain.cross_compilers import toolchain_for
 from tinymlaas.targets.cores import record_of
 
+ALL_BUT_VNNI = '-D__builtin_cpu_supports(x)=!__builtin_strstr(x, "vnni")'
+"""With this flag, a program takes the processor to have AVX-512, but no kind of VNNI."""
+
 _MAIN = """
 #include "model.c"
 _Alignas(16) uint8_t arena[SIZE];

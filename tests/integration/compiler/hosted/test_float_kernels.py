@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import math
 import platform
+import signal
+import subprocess
 from pathlib import Path
 
 import numpy as np
 import pytest
 
-from tests.integration.compiler.hosted.cross_runs import build_program, run_program
+from tests.integration.compiler.hosted.cross_runs import ALL_BUT_VNNI, build_program, run_program
 from tests.support.compiler.float_branches import MANY_CHANNELS, Branches, draw_branches
 from tests.support.optional import optional
 from tests.support.pairwise import choose_count
@@ -59,7 +61,7 @@ def run(branches: Branches, folder: Path, core: Core = Core.X86_64, *flags: str)
     build_program(built, core, folder, *flags, *HIDING_FLAGS)
     outputs, avx2_outputs = (
         list(run_program(built, folder, ["env", f"LACKS={extension}"], inputs))
-        for extension in ("", "avx512vnni")
+        for extension in ("", "avx512bw")
     )
     for name, output, avx2_output in zip(branches.outputs, outputs, avx2_outputs, strict=True):
         np.testing.assert_array_equal(output, avx2_output, err_msg=name)
@@ -128,6 +130,17 @@ def test_a_processor_without_avx512_meets_none_of_its_instructions(tmp_path):
     )
     assert "WIDE_KERNEL(product" in built.source
     np.testing.assert_allclose(haswell_outputs, outputs, 0, 1e-4)
+
+
+@pytest.mark.slow
+def test_floats_use_avx512_without_vnni_and_need_only_what_they_ask_for(tmp_path):
+    """The assembler refuses other extensions. A Haswell that claims AVX-512 stops at its use."""
+    built = compile_branches(draw_branches(0))
+    extensions = "-Wa,-march=generic64+avx2+fma+avx512f+avx512bw+avx512vl"
+    build_program(built, Core.X86_64, tmp_path, extensions, ALL_BUT_VNNI)
+    with pytest.raises(subprocess.CalledProcessError) as stop:
+        list(run_program(built, tmp_path, ["qemu-x86_64", "-cpu", "Haswell"], {}))
+    assert stop.value.returncode == -signal.SIGILL
 
 
 @pytest.mark.slow

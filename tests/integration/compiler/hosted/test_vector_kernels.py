@@ -11,7 +11,7 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from tests.integration.compiler.hosted.cross_runs import build_program, run_program
+from tests.integration.compiler.hosted.cross_runs import ALL_BUT_VNNI, build_program, run_program
 from tests.support.compiler.kernels import random_layers, reference, windows
 from tests.support.compiler.operators.running import HOST, Module, assert_equal
 from tests.support.module.exports.kernel_models import int8
@@ -228,6 +228,22 @@ def test_one_program_runs_with_and_without_avx2(few, tmp_path):
     older = [["qemu-x86_64", "-cpu", cpu] for cpu in ("core2duo", "SandyBridge", "Haswell,-fma")]
     older.append(["qemu-x86_64", "-cpu", "Haswell"])
     few.check(Core.X86_64, tmp_path, runners=[[], *older])
+
+
+@on_x86
+def test_int8_layers_keep_to_avx2_if_avx512_lacks_vnni(tmp_path):
+    """The simulated processor would stop at any instruction of AVX-512."""
+    layers = Layers(np.random.default_rng(4))
+    quant = Requantisation(3, -4, np.int32([1500000000]), np.int32([-9]))
+    shapes = ((1, 8, 8, 32), (1, 6, 6, 32))
+    for kind, filters in ((ConvLayer, 32), (DepthwiseLayer, 1)):
+        weights = layers.rng.integers(-128, 128, (filters, 3, 3, 32), np.int8)
+        layers.integer(kind(*shapes, weights, np.zeros(32, np.int32), quant))
+    haswell = [["qemu-x86_64", "-cpu", "Haswell"]]
+    layers.expect(tmp_path / "plain").check(Core.X86_64, tmp_path, ALL_BUT_VNNI, runners=haswell)
+    source = (tmp_path / "model.c").read_text()
+    assert "kernel = wide_conv_" in source
+    assert "VNNI_KERNEL(depthwise_" in source
 
 
 @on_x86

@@ -36,6 +36,12 @@ class Tier:
     bytes: bool = False
     unrolled: bool = False
 
+    @property
+    def condition(self) -> str:
+        """The C macro that tells whether the processor has this tier."""
+        # ``WIDE_USABLE`` is the condition of floats, which need no VNNI.
+        return "VNNI_USABLE" if self.name == "wide" else f"{self.name.upper()}_USABLE"
+
 
 @dataclass(frozen=True)
 class DotProductSet:
@@ -86,7 +92,7 @@ class SimdSet:
 
     @property
     def wide(self) -> bool:
-        """Whether some processors of this architecture have 16-lane vectors (AVX-512 VNNI)."""
+        """Whether some processors of this architecture have 16-lane vectors (AVX-512)."""
         return self.dots is not None and _AVX512_VNNI in self.dots.tiers
 
     @property

@@ -1,5 +1,4 @@
-/* Sixteen lanes with AVX-512, chosen at run time. Each wide_ operation does what its vec_ does.
-   Floats ask for VNNI too: the few processors without it lower their clock most for these vectors. */
+/* Sixteen lanes with AVX-512, chosen at run time. Each wide_ operation does what its vec_ does. */
 #include "nn_avx2.h"
 #if defined(VEC_LANES)
 #define NN_LINED _Alignas(64)
@@ -8,8 +7,8 @@
 #endif
 #if defined(VEC_LANES) && !defined(NN_NO_DOT_PRODUCTS)
 #define WIDE_LANES 16
-#define WIDE_TARGET __attribute__((target("fma,avx512f,avx512bw,avx512vl,avx512vnni")))
-#define WIDE_USABLE (NN_CPU_HAS(avx512vnni) && NN_CPU_HAS(avx512bw) && NN_CPU_HAS(avx512vl))
+#define WIDE_TARGET __attribute__((target("fma,avx512f,avx512bw,avx512vl")))
+#define WIDE_USABLE (VEC_USABLE && NN_CPU_HAS(avx512bw) && NN_CPU_HAS(avx512vl))
 #define WIDE_KERNEL(name) (WIDE_USABLE ? wide_##name : VEC_KERNEL(name))
 #define WIDE_INLINE NN_ALWAYS_INLINE WIDE_TARGET
 #define WIDE_OP(name, a, b) \

@@ -1,6 +1,12 @@
 /* Dot products of four bytes on x86-64, chosen at run time: wide_ is AVX-512 VNNI, dot_ is AVX-VNNI,
    and vec_ does the same with AVX2 from inputs of int16. See vector_quads.c.j2. */
 #include "nn_avx512.h"
+#if defined(WIDE_LANES)
+#define VNNI_USABLE (WIDE_USABLE && NN_CPU_HAS(avx512vnni)) /* for every wide_ kernel that multiplies integers */
+#define VNNI_KERNEL(name) (VNNI_USABLE ? wide_##name : VEC_KERNEL(name))
+#else
+#define VNNI_KERNEL VEC_KERNEL
+#endif
 #if defined(VEC_LANES)
 typedef struct { vec_i32 low, high; } vec_sums, vec_quads; /* two lanes for each channel */
 typedef vec_i32 vec_taps;
