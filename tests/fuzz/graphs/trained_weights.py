@@ -61,6 +61,8 @@ class _OneSignedFilters(Grower):
         rows = weights.reshape(count, -1)
         signs = self.rng.choice([0, 1, -1], (count, 1), p=[0.8, 0.1, 0.1])
         rows = np.where(signs, signs * np.abs(rows), rows)
+        if rows.shape[1] % 3 == 0:  # a few weights are much larger than the others
+            rows = rows**3 / np.abs(rows).max(initial=1e-9) ** 2
         factors = self.rng.choice([1, 1e-3, 1e-6, 1e-11, 1e-39, 0], count, p=[0.7, *[0.06] * 5])
         return np.float32(rows * factors[:, None]).reshape(shape)
 

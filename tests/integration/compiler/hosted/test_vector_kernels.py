@@ -123,6 +123,23 @@ class Layers:
             assert all(simd_kernel(layer, "f", core) for core in CORES)
             self.integer(layer)
 
+    def near_16_bits(self, filters: int, window: int, depth: int, side: int) -> ConvLayer:
+        """Return a convolution in which two quads' products just fit int16, or just do not."""
+        # Two neighbouring weights with the sum 64 suit each other, and 64 does not suit 65.
+        halves = np.int8([[64, 0], [1, 63], [-64, 0], [-32, -32], [64, -64], [-9, 5], [0, 0]])
+        run = -(-window * depth // 4) * 4
+        weights = self.rng.choice(halves, (filters, window, run // 2))
+        odd = np.int8([[65, 0], [-1, -64], [-128, -128], [127, 127], [-128, 127], [127, 1]])
+        for _ in range(weights.size // 400):
+            weights[tuple(self.rng.integers(weights.shape[:3]))] = self.rng.choice(odd)
+        weights = weights.reshape(filters, window, run)[..., : window * depth]
+        weights = weights.reshape(filters, window, window, depth)
+        # No result is clamped, and an overflow would change one by many steps.
+        quant = Requantisation(-128, 0, np.int32([1 << 30]), np.int32([-11]))
+        bias = -128 * weights.sum(axis=(1, 2, 3), dtype=np.int32)
+        shapes = ((1, side, side, depth), (1, side, side, filters))
+        return ConvLayer(*shapes, weights, bias, quant, padding=(window // 2,) * 4)
+
     def product(self, turn: int) -> None:
         """Add two products of int8 matrices. In odd turns they share the second matrix."""
         rows, columns, depth = self.rng.integers((4, 8, 1), (14, 40, 70)).tolist()
@@ -188,6 +205,7 @@ def drawn(seed: int, turns: int) -> Layers:
     for turn in range(turns):
         layers.product(turn)
     layers.odd_channels()
+    layers.integer(layers.near_16_bits(29, 3, 13, 5))
     return layers
 
 
@@ -228,6 +246,31 @@ def test_one_program_runs_with_and_without_avx2(few, tmp_path):
     older = [["qemu-x86_64", "-cpu", cpu] for cpu in ("core2duo", "SandyBridge", "Haswell,-fma")]
     older.append(["qemu-x86_64", "-cpu", "Haswell"])
     few.check(Core.X86_64, tmp_path, runners=[[], *older])
+
+
+@on_x86
+def test_products_of_bytes_are_exact_for_extreme_weights_and_inputs(tmp_path):
+    layers = Layers(np.random.default_rng(5))
+    for sizes in ((16, 1, 264, 4), (45, 3, 31, 5), (32, 7, 3, 9), (11, 1, 8, 5)):
+        layer = layers.near_16_bits(*sizes)
+        assert "byte_conv_" in simd_kernel(layer, "f", Core.X86_64).body.statements
+        for values in ([127], [-128], [-128, 127, 127], range(-128, 128)):
+            data = layers.rng.choice(np.int8(values), layer.input_shape)
+            layers.add(layer, [layers.given(data)], layer.output_shape, "int8")
+            layers.expected.append(reference.evaluate(layer, data).ravel())
+    layers.check(Core.X86_64, tmp_path, more=[["qemu-x86_64", "-cpu", "Haswell"]])
+
+
+def test_an_updatable_module_and_large_weights_keep_the_products_of_int16():
+    layers = Layers(np.random.default_rng(6))
+    layer = layers.near_16_bits(32, 3, 16, 6)
+    large = replace(layer, weights=layers.rng.integers(-128, 128, layer.weights.shape, np.int8))
+    context = KernelContext(CapabilityClass(core=Core.X86_64))
+    updatable = replace(context, switches=Switches(updatable=True))
+    cases = ((layer, context), (large, context), (layer, updatable))
+    bodies = [find_kernel(x, "f", how, KernelFamily.SIMD).body.statements for x, how in cases]
+    assert ["byte_conv_" in body for body in bodies] == [True, False, False]
+    assert ["vec_conv_" in body for body in bodies] == [False, True, True]
 
 
 @on_x86

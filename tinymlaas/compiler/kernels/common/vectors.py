@@ -25,6 +25,8 @@ class Tier:
         load: The instructions that it takes to load a vector of weights.
         bytes: Whether the inputs stay bytes. Otherwise they are widened to int16.
         unrolled: Whether whole tiles are requantised without a loop.
+        paired: Whether it multiplies the quads of weights in pairs, which are listed for each block
+            of channels.
     """
 
     name: str
@@ -35,6 +37,7 @@ class Tier:
     load: int = 1
     bytes: bool = False
     unrolled: bool = False
+    paired: bool = False
 
     @property
     def condition(self) -> str:
@@ -48,11 +51,13 @@ class DotProductSet:
     """An architecture's int8 dot-product instructions, with the fastest of their `tiers` first.
 
     They are in ``instruction_sets/nn_<name>.h``. Inputs that stay bytes have `offset` added.
+    The tier `paired` takes the place of the last one with vectors, if a layer's weights suit it.
     """
 
     name: str
     tiers: tuple[Tier, ...]
     offset: int = 0
+    paired: Tier | None = None
 
     @property
     def header(self) -> str:
@@ -128,11 +133,14 @@ _LANES = {"avx2": 8, "neon": 4, "rvv": 1, "simd128": 4}
 _SCALAR = Tier("one", "one", 1, 1, 1)
 _AVX512_VNNI = Tier("wide", "wide", 16, 24, 4, bytes=True, unrolled=True)
 _AVX_VNNI = Tier("dot", "vec", 8, 12, 2, bytes=True)
-_AVX2 = Tier("vec", "vec", 8, 6, 1, unrolled=True)
+_AVX2 = Tier("vec", "vec", 8, 6, 1, load=2, unrolled=True)
+_AVX2_BYTES = Tier("byte", "vec", 8, 8, 2, bytes=True, unrolled=True, paired=True)
 _SDOT = Tier("dot", "vec", 4, 24, 4, bytes=True)
 _NEON = Tier("vec", "vec", 4, 16, 4, load=3)
 _DOTS = {
-    "vnni": DotProductSet("vnni", (_AVX512_VNNI, _AVX_VNNI, _AVX2, _SCALAR), offset=128),
+    "vnni": DotProductSet(
+        "vnni", (_AVX512_VNNI, _AVX_VNNI, _AVX2, _SCALAR), offset=128, paired=_AVX2_BYTES
+    ),
     "sdot": DotProductSet("sdot", (_SDOT, _NEON, _SCALAR)),
 }
 _AVX512 = SimdSet("avx512", 16, ((6, 64),))

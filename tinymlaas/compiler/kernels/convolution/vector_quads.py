@@ -9,6 +9,7 @@ and the *plane* the padded copy of the input in scratch.
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
 import numpy as np
@@ -16,9 +17,16 @@ import numpy as np
 from tinymlaas.compiler.kernels.common.any_weights import pack_int8_constants
 from tinymlaas.compiler.kernels.common.code import Constant, KernelCode
 from tinymlaas.compiler.kernels.common.context import KernelContext
+from tinymlaas.compiler.kernels.common.geometry import Geometry
 from tinymlaas.compiler.kernels.common.pack import round_up
 from tinymlaas.compiler.kernels.common.templates import render_body, render_shared
-from tinymlaas.compiler.kernels.common.vectors import ANY_SCALE_HEADER, Tier, simd_set_of
+from tinymlaas.compiler.kernels.common.vectors import (
+    ANY_SCALE_HEADER,
+    DotProductSet,
+    Tier,
+    simd_set_of,
+)
+from tinymlaas.compiler.kernels.convolution.quad_pairs import list_quad_pairs
 from tinymlaas.compiler.kernels.convolution.vector import (
     ALIGNING,
     finish_for_simd,
@@ -30,7 +38,9 @@ from tinymlaas.compiler.kernels.convolution.vector import (
 )
 from tinymlaas.compiler.layers import ConvLayer, DenseLayer
 from tinymlaas.compiler.packers.simd import QUAD_BLOCK, pack_quads, simd_requantisation
+from tinymlaas.models.arrays import Array
 
+_MIN_PAIRED_PIXELS = 16  # a smaller layer waits for its weights, and reads them faster in order
 _MAX_TILE_PIXELS = 8  # each takes a register for its address
 # A thread's share is a multiple of this many pixels, which make whole tiles in every tier.
 _WHOLE_TILES = 24
@@ -66,6 +76,8 @@ def _choose_dot_product_tile(tier: Tier, pixels: int, channels: int) -> DotProdu
     # A width counts vectors of channels. The registers hold `tier.sums` vectors of sums and
     # `tier.weights` of weights. Loading a vector of weights takes `tier.load` instructions.
     widths = [n for n in (1, 2, 4) if round_up(channels, QUAD_BLOCK) % (n * tier.lanes) == 0]
+    if tier.paired:  # a list of pairs is for one whole block
+        widths = [QUAD_BLOCK // tier.lanes]
     tiles = [(min(tier.sums // n, _MAX_TILE_PIXELS), n) for n in widths if n <= tier.weights]
     tiles += [(1, n) for n in widths]
 
@@ -76,6 +88,19 @@ def _choose_dot_product_tile(tier: Tier, pixels: int, channels: int) -> DotProdu
         return -pixels // rows * (-channels // (n * tier.lanes)) * (rows * n + rows + tier.load * n)
 
     return DotProductKernel(tier, *min(tiles, key=cost))
+
+
+def _choose_tiers(
+    dots: DotProductSet, stored: Sequence[Constant], g: Geometry, context: KernelContext
+) -> tuple[tuple[Tier, ...], list[Array]]:
+    """Return the tiers for a layer with the constants `stored`, and any lists that they read."""
+    if dots.paired is None or context.updatable or g.pixels < _MIN_PAIRED_PIXELS:
+        return dots.tiers, []
+    (weights,) = (array.data for array in stored if array.name.endswith("_weights"))
+    if (pairs := list_quad_pairs(weights, g.out_channels)) is None:
+        return dots.tiers, []
+    *faster, _, scalar = dots.tiers
+    return (*faster, dots.paired, scalar), [pairs]
 
 
 def kernel(
@@ -106,7 +131,8 @@ def kernel(
         for x in range(parts)
         for quad_start in range(0, depth, 4)
     ]
-    kernels = [_choose_dot_product_tile(tier, g.pixels, g.out_channels) for tier in dots.tiers]
+    tiers, pair_lists = _choose_tiers(dots, stored, g, context)
+    kernels = [_choose_dot_product_tile(tier, g.pixels, g.out_channels) for tier in tiers]
     kernels = [replace(k, any_scale=any_scale) for k in kernels]
     # ``flip`` is added to inputs that stay bytes, to make them unsigned.
     template_values = {
@@ -129,7 +155,11 @@ def kernel(
         (
             # A `lined` array begins at a cache line.
             *(replace(array, lined=array.name.endswith("_weights")) for array in stored),
-            Constant(f"{function}_offsets", np.array(offsets, np.int32), fixed=True),
+            Constant(
+                f"{function}_offsets",
+                np.concatenate([offsets, *pair_lists], dtype=np.int32),
+                fixed=not pair_lists,
+            ),
         ),
         # The plane as int16, and the bytes that may be skipped to align it.
         scratch_bytes=2 * plane.size + ALIGNING,

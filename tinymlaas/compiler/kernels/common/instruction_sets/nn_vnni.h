@@ -31,6 +31,42 @@ VEC_INLINE vec_i32 vec_scale(vec_i32 sum, vec_i32 multiplier, vec_i32 shift) {
   return (high + ((one << shift) + VEC_OP("vpsignd", one, sum))) >> (shift + 1);
 }
 
+/* byte_ is AVX2 on unsigned bytes. Its sums of 16 bits are only for the pairs of quads in which the
+   compiler has shown that they cannot overflow. Any other quad is widened in registers. */
+#define BYTE_TARGET VEC_TARGET
+#define BYTE_USABLE VEC_USABLE
+typedef uint16_t byte_index __attribute__((may_alias));
+typedef int16_t byte_words __attribute__((vector_size(32)));
+typedef uint16_t byte_unsigned __attribute__((vector_size(32)));
+typedef vec_i32 byte_sums;
+typedef struct { vec_i32 first, second; } byte_quads, byte_taps; /* two quads, or one's even and odd bytes */
+VEC_INLINE byte_quads byte_load_two_quads(const int8_t *first, const int8_t *second) {
+  return (byte_quads){VEC_LOAD("vmovdqu", first, 32), VEC_LOAD("vmovdqu", second, 32)};
+}
+VEC_INLINE byte_taps byte_load_two_taps(const int8_t *first, const int8_t *second) {
+  return (byte_taps){VEC_LOAD("vpbroadcastd", first, 4), VEC_LOAD("vpbroadcastd", second, 4)};
+}
+VEC_INLINE byte_sums byte_add_two_quads(byte_sums sum, byte_quads w, byte_taps x) {
+  static const byte_words ones = {1, 1, 1, 1, 1, 1, 1, 1, 1, 1, 1, 1, 1, 1, 1, 1};
+  vec_i32 words = VEC_OP("vpmaddubsw", x.first, w.first);
+  __asm("vpaddw %2, %1, %1\n\t"
+        "vpmaddwd %3, %1, %1\n\t" /* no register is free for the ones */
+        "vpaddd %1, %0, %0" : "+x"(sum), "+&x"(words) : "x"(VEC_OP("vpmaddubsw", x.second, w.second)), "m"(ones));
+  return sum;
+}
+VEC_INLINE byte_quads byte_load_quads(const int8_t *w) {
+  const byte_unsigned bytes = (byte_unsigned)VEC_LOAD("vmovdqu", w, 32);
+  return (byte_quads){(vec_i32)((byte_words)(bytes << 8) >> 8), (vec_i32)((byte_words)bytes >> 8)};
+}
+VEC_INLINE byte_taps byte_load_taps(const int8_t *x) {
+  const byte_unsigned bytes = (byte_unsigned)VEC_LOAD("vpbroadcastd", x, 4);
+  return (byte_taps){(vec_i32)(bytes & 255), (vec_i32)(bytes >> 8)};
+}
+VEC_INLINE byte_sums byte_add_quads(byte_sums sum, byte_quads w, byte_taps x) {
+  return vec_mac_i16(vec_mac_i16(sum, w.first, x.first), w.second, x.second);
+}
+VEC_INLINE vec_i32 byte_total(byte_sums sum) { return sum; }
+
 #if !defined(NN_NO_DOT_PRODUCTS) && (__GNUC__ >= 11 || __clang_major__ >= 19)
 #define DOT_TARGET VEC_TARGET
 #define DOT_USABLE (VEC_USABLE && NN_CPU_HAS(avxvnni))
