@@ -121,6 +121,25 @@ def test_an_attention_mask_gets_only_zeros_and_ones() -> None:
     assert np.isfinite(vectors.outputs[0]).all()
 
 
+def test_tokens_from_which_a_mask_is_computed_reach_all_rows_of_their_table() -> None:
+    nodes = [
+        node("Cast", ["tokens"], ["is_word"], to=TensorProto.BOOL),
+        node("Cast", ["is_word"], ["mask"], to=FLOAT),
+        node("Sub", ["one", "mask"], ["hidden"]),
+        node("Mul", ["hidden", "lowest"], ["penalty"]),
+        node("Gather", ["table", "tokens"], ["words"]),
+        node("Add", ["words", "penalty"], ["scores"]),
+        node("Softmax", ["scores"], ["y"]),
+    ]
+    table = np.linspace(-1, 1, 20, dtype=np.float32)
+    constants = {"one": np.float32(1), "lowest": np.finfo(np.float32).min, "table": table}
+    inputs = {"tokens": ((1, 16), TensorProto.INT64)}
+    model = onnx_model(nodes, inputs, {"y": ((1, 16), FLOAT)}, constants)
+    inspected = inspect(model.SerializeToString(), "model")
+    vectors = make_reference(ModelFiles(inspected.summary, inspected.model)).vectors
+    assert set(vectors.inputs[0].ravel()) == set(range(20))
+
+
 def test_golden_outputs_have_a_range_where_inputs_near_zero_hardly_move_them() -> None:
     """Otherwise a right module fails by the rounding of a large constant."""
     nodes = [node("Sub", ["x", "mean"], ["a"]), node("Div", ["a", "spread"], ["y"])]

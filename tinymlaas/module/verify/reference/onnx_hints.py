@@ -26,6 +26,7 @@ _MOVES = ("DepthToSpace", "Expand", "Pad", "Slice", "SpaceToDepth", "Tile")
 _COMPARISONS = ("Clip", "Equal", "Greater", "GreaterOrEqual", "Less", "LessOrEqual", "Max", "Min")
 _INDEXING_OPERATORS = ("Gather", "GatherElements", "GatherND", "ScatterElements", "ScatterND")
 _FLOAT_TYPES = (1, 10, 11)  # onnx.TensorProto: FLOAT, FLOAT16, DOUBLE
+_BOOL = 9
 # What tracing raises for a node that it cannot follow.
 _TRACING_ERRORS = (ArithmeticError, LookupError, RecursionError, TypeError, ValueError)
 
@@ -143,7 +144,7 @@ class _Graph:
         attributes = _attributes(node)
         result = node.output[0]
         source = node.input[0]
-        if kind == "Cast":
+        if kind == "Cast" and attributes["to"] != _BOOL:  # a truth value is not affine in a number
             tracer.trace_cast(result, source, real=attributes["to"] in _FLOAT_TYPES)
         elif kind in _RESHAPES or (kind == "Expand" and self._has_same_size(source, result)):
             shape = self._shapes.get(result)

@@ -122,7 +122,7 @@ class _Graph:
         source = operator.inputs[0]
         result = operator.outputs[0]
         tensor = self.graph.tensors[result]
-        if kind == "CAST":
+        if kind == "CAST" and tensor.type != "BOOL":  # a truth value is not affine in a number
             tracer.trace_cast(result, source, real=tensor.type.startswith("FLOAT"))
         elif kind in _RESHAPES:
             tracer.rearrange(result, source, lambda x: x.reshape(tensor.shape))
