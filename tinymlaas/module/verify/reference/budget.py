@@ -16,6 +16,7 @@ from tinymlaas.contract.models.model import ModelSummary
 from tinymlaas.contract.module.compiler import CompileTask
 from tinymlaas.contract.module.variants import MANY_LINUX_MACS, has_convolution, is_slow_to_simulate
 from tinymlaas.contract.tensors import DType
+from tinymlaas.models.onnx.quantised import has_quantised_activations
 from tinymlaas.module.verify.reference.decisions import SOFTMAX, guess_scores_output
 from tinymlaas.targets.cores import record_of, runs_in_qemu_user
 
@@ -86,7 +87,8 @@ def contrast_count(summary: ModelSummary) -> int:
 
 def is_plain_float(summary: ModelSummary) -> bool:
     """Return whether a model has no state, and rounds nothing to quantised values."""
-    return not (summary.quantised or summary.int8_weights or summary.stateful or summary.stream)
+    rounds = summary.quantised or summary.int8_weights or has_quantised_activations(summary)
+    return not (rounds or summary.stateful or summary.stream)
 
 
 def golden_input_count(summary: ModelSummary) -> int:

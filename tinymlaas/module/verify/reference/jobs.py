@@ -21,7 +21,7 @@ from tinymlaas.contract.errors import Rejection, UnsupportedModel
 from tinymlaas.contract.front_ends.features import FrontEnd
 from tinymlaas.contract.front_ends.scale_front_end import ScaleFrontEnd
 from tinymlaas.contract.front_ends.stream import Stream
-from tinymlaas.contract.models.model import ModelFormat
+from tinymlaas.contract.models.model import ModelFormat, ModelSummary
 from tinymlaas.contract.module.coverage import MAX_WATCHED_CLASSES
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.numerics import QUANTIZED_STEPS, QUANTIZED_TOLERANCE, float_tolerances
@@ -129,7 +129,7 @@ def generate_vectors(files: ModelFiles, effort: Effort) -> GoldenVectors:
         samples = golden_inputs(summary, budget.GOLDEN_SAMPLES)
         runner = _ReferenceRunner(files, None, samples[0], effort, sequence=True)
         if budget.contrast_count(summary) and effort is not Effort.PLAIN:
-            samples += _try_contrast_input(samples[0], runner.open_fastest().run)
+            samples += _try_contrast_input(summary, samples[0], runner.open_fastest().run)
         return runner.run_checked(samples)
     hints = find_input_hints(files)
     non_negative = effort is Effort.BOTH and needs_non_negative_inputs(files)
@@ -145,9 +145,9 @@ def generate_vectors(files: ModelFiles, effort: Effort) -> GoldenVectors:
     selection = search.choose(replace_golden=not summary.stateful)
     samples = [*selection.golden, *selection.further]
     if budget.contrast_count(summary):
-        samples += _try_contrast_input(samples[0], lambda x: run(x)[: len(summary.outputs)])
+        samples += _try_contrast_input(summary, samples[0], run)
     searched = search.calls
-    del search  # its runtime holds the weights, and so will the next one
+    del search, run  # their runtime holds the weights, and so will the next one
     if summary.stateful:
         fast_reference = runner.open_fastest(watch.only_logits().tensor_ids)
         episodes = SequenceSearch(summary, generator, fast_reference.run)
@@ -163,11 +163,11 @@ def generate_vectors(files: ModelFiles, effort: Effort) -> GoldenVectors:
     return replace(runner.run_checked(samples), needed=needed, searched=searched)
 
 
-def _try_contrast_input(typical: Sample, run: Run) -> list[Sample]:
+def _try_contrast_input(summary: ModelSummary, typical: Sample, run: Run) -> list[Sample]:
     """Return an input of high contrast, unless the reference has no finite outputs for it."""
     sample = raise_contrast(typical)
     with suppress(UnsupportedModel):
-        if all(np.isfinite(output).all() for output in run(sample)):
+        if all(np.isfinite(output).all() for output in run(sample)[: len(summary.outputs)]):
             return [sample]
     return []
 
