@@ -10,7 +10,7 @@ cannot show a fault of the core's vector kernels, so the core keeps the inputs t
 
 The host decides nothing. An input goes to the core too unless the host's outputs *agree*, which
 means that they are within the usual tolerance and need no allowance for rounding. If the core's
-outputs for a golden input do not agree, all inputs go there.
+outputs for a golden input do not agree, or a constant could pass both, all inputs go there.
 """
 
 from __future__ import annotations
@@ -43,6 +43,7 @@ from tinymlaas.module.verify.sample_errors import sample_errors
 from tinymlaas.system import side_work
 from tinymlaas.workers.build.verification.reference_outputs import Reference
 from tinymlaas.workers.build.verification.stand_in_build import HOST, link_stand_ins
+from tinymlaas.workers.build.verification.weak_checks import flat_outputs
 from tinymlaas.workers.compilers.interface import CompilerOutput
 
 _GOLDEN_COUNT = 2
@@ -129,7 +130,7 @@ class SharedRun:
         with report_inputs_to(lambda *_: None):  # a single run knows only its own inputs
             side_work.run_all(steps)
             reference = replace(self._reference, golden_count=_GOLDEN_COUNT)
-            if not self._golden_outputs_agree():
+            if not (self._golden_outputs_agree() and self._golden_outputs_vary()):
                 reference = self._reference
                 doubtful_rows = host_rows
             side_work.run_all([partial(self._run_on_core, [row], [0]) for row in doubtful_rows])
@@ -196,6 +197,13 @@ class SharedRun:
         bounds = float_tolerances(self._task.summary.outputs)
         is_finite = all(np.isfinite(output).all() for output in golden.outputs)
         return is_finite and is_within(compare(expected, outputs, bounds))
+
+    def _golden_outputs_vary(self) -> bool:
+        """Return whether the golden inputs move each output that the usual five would move."""
+        list_flat = partial(flat_outputs, self._task.summary, exact=False)
+        usual = self._reference.golden
+        golden = usual.select(slice(_GOLDEN_COUNT))
+        return set(list_flat(golden.outputs)) <= set(list_flat(usual.outputs))
 
     def _join_results(self, golden_count: int) -> RunResult:
         """Return one result for all runs on the core. Its time is that of the golden inputs."""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import platform
+from dataclasses import replace
 from pathlib import Path
 
 import numpy as np
@@ -13,10 +14,13 @@ from tests.support.models.builders import onnx_model
 from tests.support.workers.build.networks import build_with
 from tests.support.workers.build.planted import FLOAT
 from tinymlaas.client.reports.report_text import describe_coverage, describe_host_inputs
+from tinymlaas.contract.models.board_limits import BoardLimits
 from tinymlaas.contract.module.compiler import CompileTask
 from tinymlaas.contract.results.report import CandidateReport, CandidateStatus
 from tinymlaas.module.archive import Archive, read_archive
 from tinymlaas.module.golden_vectors import decode_golden, split_samples
+from tinymlaas.module.verify.reference import budget
+from tinymlaas.module.verify.replay import archive_run
 from tinymlaas.module.verify.replay.archive_run import run_archive, verify_golden
 from tinymlaas.storage import keys
 from tinymlaas.storage.memory import MemoryStore
@@ -28,6 +32,7 @@ pytestmark = [
     pytest.mark.skipif(platform.machine() != "x86_64", reason="the host must lack NEON"),
 ]
 
+NATIVE = "tinymlaas.workers.compilers.native.plugin"
 SUITS = "const int suits = "
 # Each fault replaces a text that is compiled only for NEON.
 FAULTS = {
@@ -47,7 +52,7 @@ class Edited(BuiltInCompiler):
     """Our own compiler, whose C has the text `new` in place of `old`. It shows no layers."""
 
     def __init__(self, old: str, new: str) -> None:
-        super().__init__("tinymlaas.workers.compilers.native.plugin")
+        super().__init__(NATIVE)
         self._old = old.encode()
         self._new = new.encode()
 
@@ -125,3 +130,40 @@ def test_an_input_that_differs_on_the_host_is_judged_on_the_core(
     assert report.status is CandidateStatus.VERIFIED, report.reasons
     assert (report.coverage.inputs, report.coverage.inputs_on_host) == (10, 0)
     assert archive.manifest.verification.inputs_on_host == 0
+
+
+def build_threshold(threshold: float, cache: Path) -> Archive:
+    """Build a model that returns how far the mean of its input exceeds `threshold`."""
+    nodes = [
+        node("GlobalAveragePool", ["x"], ["mean"]),
+        node("Sub", ["mean", "threshold"], ["excess"]),
+        node("Relu", ["excess"], ["y"]),
+    ]
+    inputs = {"x": ((1, 1, 512, 512), FLOAT)}  # so large that it gets few test inputs
+    constants = {"threshold": np.float32(threshold)}
+    model = onnx_model(nodes, inputs, {"y": ((1, 1, 1, 1), FLOAT)}, constants).SerializeToString()
+    compiler = BuiltInCompiler(NATIVE)
+    outcome, store, _ = build_with(compiler, model, "net", cache, "portable", "raspberry-pi-5")
+    return read_archive(store.get(keys.module_archive(outcome.archive_digest)))
+
+
+def test_all_inputs_run_on_the_core_if_the_first_two_give_the_same_outputs(
+    cache: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Otherwise a module with a constant output would pass its self-test."""
+    monkeypatch.setattr(budget, "MANY_LINUX_MACS", 0)
+    archive = build_threshold(0.2, cache)
+    (outputs,) = decode_golden(archive.members).outputs
+    assert not outputs[:2].any()
+    assert outputs.any()
+    assert archive.manifest.verification.inputs_on_host == 0
+
+
+def test_a_manifest_cannot_claim_more_time_than_the_largest_model_gets(
+    cache: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    archive = build_threshold(0.2, cache)
+    certificate = archive.manifest.verification.model_copy(update={"instructions": 10**30})
+    manifest = archive.manifest.model_copy(update={"verification": certificate})
+    monkeypatch.setattr(archive_run, "run_module", lambda *_, macs, **__: macs)
+    assert run_archive(replace(archive, manifest=manifest), [], cache) == BoardLimits().macs

@@ -17,6 +17,7 @@ from tinymlaas.contract.accelerators import GPU
 from tinymlaas.contract.compiler_names import FAST_REGION, INSTEAD_OF_TFLM, WITHOUT_ARMS_KERNELS
 from tinymlaas.contract.errors import UsageError, VerificationError
 from tinymlaas.contract.front_ends.image_front_end import ImageFrontEnd
+from tinymlaas.contract.models.board_limits import BoardLimits
 from tinymlaas.contract.models.evaluation import EVERY_OUTPUT, Meaning
 from tinymlaas.contract.models.heads import Head
 from tinymlaas.contract.module.compiler import CompiledLayer
@@ -151,7 +152,8 @@ def run_archive(
         manifest,
         samples,
         cache=cache,
-        macs=_MACS_PER_INSTRUCTION * instructions,
+        # The archive may be a stranger's, and must not set the sandbox's limits at will.
+        macs=min(_MACS_PER_INSTRUCTION * instructions, BoardLimits().macs),
         sequence=sequence,
         thorough=thorough,
         resets=resets,
