@@ -201,9 +201,9 @@ class SharedRun:
     def _golden_outputs_vary(self) -> bool:
         """Return whether the golden inputs move each output that the usual five would move."""
         list_flat = partial(flat_outputs, self._task.summary, exact=False)
-        usual = self._reference.golden
-        golden = usual.select(slice(_GOLDEN_COUNT))
-        return set(list_flat(golden.outputs)) <= set(list_flat(usual.outputs))
+        usual_golden = self._reference.golden
+        golden = usual_golden.select(slice(_GOLDEN_COUNT))
+        return set(list_flat(golden.outputs)) <= set(list_flat(usual_golden.outputs))
 
     def _join_results(self, golden_count: int) -> RunResult:
         """Return one result for all runs on the core. Its time is that of the golden inputs."""
