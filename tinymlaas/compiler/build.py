@@ -51,6 +51,7 @@ from tinymlaas.compiler.passes.formulas import fuse_formulas
 from tinymlaas.compiler.passes.layer_norm import fuse_layer_norms
 from tinymlaas.compiler.passes.loop_products import move_products_out_of_loops
 from tinymlaas.compiler.passes.sensitivity import mark_sensitive_convolutions
+from tinymlaas.compiler.passes.shared_quantisers import share_quantisers
 from tinymlaas.compiler.passes.table import optimise
 from tinymlaas.compiler.passes.tiny_values import flush_tiny_weights, may_flush_states
 from tinymlaas.compiler.switches import Switches
@@ -221,6 +222,8 @@ def _assemble(
     target = choose_kernel_target(target, switches)
     small = chooses_kernels and record_of(target.core).small
     if codes is None:
+        if _has_quantiser(program) and has_float_vectors(KernelContext(target, switches)):
+            switches = replace(switches, fma=False)  # so that fused steps round as single ones do
         context = KernelContext(target, switches)
         program = with_fused_layers(program, context)
         codes = generic_kernels(program, entry, target, switches)
@@ -283,7 +286,9 @@ def with_fused_layers(program: Program, context: KernelContext) -> Program:
     if element_chains.is_wanted(context):
         program = fuse_element_chains(program, partial(element_chains.is_faster, context))
     if _fuses_vector_floats(program, context):
-        program = fuse_layer_norms(program, lambda layer: isinstance(layer, LayerNormF32Layer))
+        program = share_quantisers(program)
+        if not _has_quantiser(program):  # a fused normalisation rounds differently
+            program = fuse_layer_norms(program, lambda layer: isinstance(layer, LayerNormF32Layer))
         program = fuse_formulas(program, partial(simd_weighted.has_kernel, context=context))
     return program
 
@@ -291,15 +296,19 @@ def with_fused_layers(program: Program, context: KernelContext) -> Program:
 def _fuses_vector_floats(program: Program, context: KernelContext) -> bool:
     """Return whether `program` gets vector kernels of floats, and its steps may be fused for them.
 
-    They may not if the steps must stay the model's own, or if a later one depends on the last bit.
+    They may not if the steps must stay the model's own.
     """
     switches = context.switches
     if not has_float_vectors(context) or not KernelFamily.SIMD.is_wanted(switches):
         return False
     layers = [step.layer for step in program.steps]
-    rounds = any(isinstance(layer, QuantizeRowsLayer) for layer in layers)
     keeps_steps = switches.updatable or switches.stepwise or not switches.is_on("activation-fusion")
-    return is_worth_simd(layers, context) and not (keeps_steps or rounds)
+    return is_worth_simd(layers, context) and not keeps_steps
+
+
+def _has_quantiser(program: Program) -> bool:
+    """Return whether a step quantises at run time, and so depends on its input's last bits."""
+    return any(isinstance(step.layer, QuantizeRowsLayer) for step in program.steps)
 
 
 def _multiplier_address(target: CapabilityClass, switches: Switches) -> int | None:

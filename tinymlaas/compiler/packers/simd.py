@@ -73,12 +73,38 @@ def pack_quads(
     # A plane of int16 has the inputs less their zero point.
     biases = folded.bias + folded.input_zero * totals, folded.bias - offset * totals
     params = np.column_stack([biases[0], *scales, biases[1]]).astype(np.int32)
-    rows = folded.weights.reshape(len(totals), runs, -1)
-    quads = np.pad(rows, ((0, 0), (0, 0), (0, -rows.shape[2] % 4)))
     return {
-        "weights": pack_lanes(quads, QUAD_BLOCK, 4),
+        "weights": _lay_out_quads(folded.weights, runs),
         "params": pack_lanes(params, QUAD_BLOCK, 1),
     }
+
+
+@packer("conv-quads-dynamic/1")
+def pack_dynamic_quads(layer: ConvolutionF32, *, runs: int) -> Arrays:
+    """Pack the weights of a dynamically quantised layer as `pack_quads` does.
+
+    A channel's ``params`` are the sum and the zero point of its weights, and its ``factors`` are
+    its bias and scale.
+    """
+    assert layer.scales is not None  # noqa: S101 - for the type checker
+    totals = layer.weights.reshape(len(layer.bias), -1).sum(axis=1, dtype=np.int32)
+    zero_points = np.broadcast_to(
+        0 if layer.zero_points is None else layer.zero_points, len(totals)
+    )
+    params = np.column_stack([totals, zero_points]).astype(np.int32)
+    factors = np.column_stack([layer.bias, layer.scales]).astype(np.float32)
+    return {
+        "weights": _lay_out_quads(layer.weights, runs),
+        "params": pack_lanes(params, QUAD_BLOCK, 1),
+        "factors": pack_lanes(factors, QUAD_BLOCK, 1),
+    }
+
+
+def _lay_out_quads(weights: Array, runs: int) -> Array:
+    """Fill each of a filter's `runs` up to whole quads, and interleave these in blocks."""
+    rows = weights.reshape(len(weights), runs, -1)
+    quads = np.pad(rows, ((0, 0), (0, 0), (0, -rows.shape[2] % 4)))
+    return pack_lanes(quads, QUAD_BLOCK, 4)
 
 
 def simd_requantisation(folded: FoldedLayer) -> tuple[Array, Array] | None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import platform
+import re
 import subprocess
 from dataclasses import astuple, dataclass, field, replace
 from math import inf, prod
@@ -100,10 +101,48 @@ class Layers:
             scales = abs(self.normal(like.bias.shape)) / 100
             layer = replace(layer, weights=like.weights, scales=scales, in_turn=turn % 2 == 0)
             rows = QuantizeRowsLayer(shapes[0][0], prod(shapes[0][1:]), turn % 2 == 0)
-            made = (self.value(shapes[0], "int16"), self.value(shapes[0][:1], "float32"))
-            self.steps.append(Step(rows, tuple(inputs), made, "rows"))
-            inputs = list(made)
+            inputs = self.quantise(rows, *inputs)
         self.add(layer, inputs, shapes[1], "float32")
+
+    def quantise(self, rows: QuantizeRowsLayer, source: int) -> list[int]:
+        """Add a step that quantises at run time, and return its steps and scales."""
+        shape = self.values[source].shape
+        results = [self.value(shape, "int16"), self.value(shape[:1], "float32")]
+        self.steps.append(Step(rows, (source,), tuple(results), "rows"))
+        return results
+
+    def dynamic(self, layer: ConvF32Layer, data: np.ndarray, form: str) -> None:
+        """Add a layer with int8 weights, whose input `data` is quantised in the given `form`."""
+        channels = len(layer.weights)
+        layer = replace(
+            layer,
+            scales=abs(self.normal(channels)) / 100,
+            in_turn=form == "in turn",
+            zero_points=self.rng.integers(-128, 128, channels) if form == "zero points" else None,
+        )
+        as_onnx = form in ("onnx", "zero points")
+        rows = QuantizeRowsLayer(len(data), data[0].size, form != "symmetric", as_onnx)
+        self.add(layer, self.quantise(rows, self.given(data)), layer.output_shape, "float32")
+
+    def dynamic_layers(self) -> None:
+        """Add a dense layer and a padded convolution of each form, on rows of unlike ranges."""
+        for form, depth in {"symmetric": 40, "in turn": 37, "onnx": 36, "zero points": 19}.items():
+            data = self.normal((13, 1, 1, depth)) * 20
+            data[0] = 0
+            data[1] = abs(data[1])
+            data[2] = -abs(data[2])
+            data[3] *= 1e-3
+            # With these extremes a step is 1, so all other values of the row are ties.
+            data[4] = self.rng.integers(-100, 100, depth) + 0.5
+            data[4, 0, 0, :2] = -101.5, 153.5
+            weights = self.rng.integers(-128, 128, (43, 1, 1, depth), np.int8)
+            dense = ConvF32Layer(data.shape, (13, 1, 1, 43), weights, self.normal(43))
+            self.dynamic(dense, data, form)
+            filters = self.rng.integers(-128, 128, (21, 3, 2, depth), np.int8)
+            shapes = ((2, 7, 6, depth), (2, 4, 5, 21))
+            windows = {"stride": (2, 1), "dilation": (1, 2), "padding": (1, 0, 1, 1)}
+            convolution = ConvF32Layer(*shapes, filters, self.normal(21), (-1.0, 6.0), **windows)
+            self.dynamic(convolution, self.normal(shapes[0]) + 1, form)
 
     def odd_channels(self) -> None:
         """Add a convolution and a depthwise one whose scales are 2^-31 to 8, with huge biases."""
@@ -205,6 +244,7 @@ def drawn(seed: int, turns: int) -> Layers:
     for turn in range(turns):
         layers.product(turn)
     layers.odd_channels()
+    layers.dynamic_layers()
     layers.integer(layers.near_16_bits(29, 3, 13, 5))
     return layers
 
@@ -305,7 +345,8 @@ def test_one_program_runs_with_and_without_arms_dot_products(few, tmp_path):
     cpus = [["qemu-aarch64", "-cpu", cpu] for cpu in ("cortex-a53", "cortex-a76")]
     runners = [[*cpus[1], "-d", "in_asm", "-D", "ran"], cpus[0]]
     few.check(Core.AARCH64, tmp_path, "-march=armv8-a+crc+crypto", runners=runners)
-    assert "IN: dot_conv_" in (tmp_path / "ran").read_text()
+    forms = re.findall(r"IN: dot_conv_\w+?_(quads\w*)", (tmp_path / "ran").read_text())
+    assert {"quads", "quads_scaled", "quads_in_turn", "quads_zero_points"} <= set(forms)
 
 
 @pytest.mark.slow
@@ -347,6 +388,9 @@ def test_threads_share_a_large_layer(tmp_path):
     quant = Requantisation(3, -4, np.int32([1500000000]), np.int32([-10]))
     shapes = ((1, 31, 31, 16), (1, 29, 29, 19))
     layers.integer(ConvLayer(*shapes, weights, np.zeros(19, np.int32), quant))
+    rows = weights.reshape(19, 1, 1, 144)
+    dense = ConvF32Layer((401, 1, 1, 144), (401, 1, 1, 19), rows, layers.normal(19))
+    layers.dynamic(dense, layers.normal(dense.input_shape), "in turn")
     three = [["env", "OMP_NUM_THREADS=3"]]
     layers.expect(tmp_path / "plain").check(Core.X86_64, tmp_path, "-fopenmp", runners=three)
     assert b"GOMP_parallel" in (tmp_path / "main").read_bytes()

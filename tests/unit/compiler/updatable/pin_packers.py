@@ -84,6 +84,8 @@ def _list_files(only: str) -> Iterator[bytes]:
         yield from (_write_convolution(*each) for each in sizes)
     if only in "signals":
         yield kernel_models.signals()
+    if only in "dynamic range":
+        yield kernel_models.hybrid()
     if only in "int8 weights":
         layers = [("LSTM", 3, 17), ("GRU", 17, 17), ("LSTM", 17, 5)]
         files = [rounded_networks.dense(515, 2), *(rounded_networks.recurrent(*x) for x in layers)]

@@ -546,6 +546,7 @@ KERNELS: dict[type[Layer], list[Kernel]] = {
     f32.ConvF32Layer: [
         Kernel(SOFT_FLOAT, soft_float_layers.convolution, when=[has_soft_float_kernel]),
         _SIMD_FLOAT_PRODUCT,
+        Kernel(SIMD, convolution_vector_quads.dynamic_kernel),
         Kernel(SIMD, convolution_vector.weighted_kernel),
         Kernel(GENERIC, convolution_float32.conv_f32),
     ],

@@ -51,6 +51,8 @@ class ConvKernel:
     It computes a tile of `pixels` by `channels`. `numbers` is the kind of arithmetic, and
     `parameters` counts a channel's bias and scaling numbers. With `any_scale` it requantises in
     more steps, which suit every sum and scale. Floats are summed in blocks if it `is_pairwise`.
+    With `in_turn`, a dynamic-range sum is multiplied by its channel's scale and then by the
+    input's, and not by their product.
     """
 
     depthwise: bool
@@ -62,12 +64,14 @@ class ConvKernel:
     wide: bool
     any_scale: bool = False
     is_pairwise: bool = False
+    in_turn: bool = False
 
     @property
     def name(self) -> str:
         """The name of the SIMD convolution's C function, without the prefix."""
         kind = "depthwise" if self.depthwise else "conv"
         form = "_dots" * self.dots + "_any" * self.any_scale + "_pairwise" * self.is_pairwise
+        form += "_in_turn" * self.in_turn
         return f"{kind}_{self.pixels}x{self.channels}_{self.numbers}{form}"
 
 
@@ -75,8 +79,7 @@ class ConvKernel:
 class _Scaling:
     """How a SIMD layer turns its sums into results. The `bounds` are C.
 
-    With `residual`, another tensor is added to the results. With `in_turn`, a dynamic-range sum is
-    multiplied by its channel's scale and then by the input's, and not by their product.
+    With `residual`, another tensor is added to the results.
     """
 
     numbers: Numbers
@@ -84,7 +87,6 @@ class _Scaling:
     input_zero: int = 0
     output_zero: int = 0
     residual: bool = False
-    in_turn: bool = False
 
 
 @dataclass(frozen=True)
@@ -123,7 +125,7 @@ def weighted_kernel(layer: Weighted, function: str, context: KernelContext) -> K
     # packer checks that, and otherwise selects the general routine.
     modest = folded is not None and (context.updatable or simd_requantisation(folded) is not None)
     dots = vectors.dots is not None and depthwise and folded is not None
-    wide = (dots or scaling.numbers == "scaled") and vectors.wide and width % 16 == 0
+    wide = depthwise and scaling.numbers != "f32" and vectors.wide and width % 16 == 0
     kernel = ConvKernel(
         depthwise=depthwise,
         numbers=scaling.numbers,
@@ -134,6 +136,7 @@ def weighted_kernel(layer: Weighted, function: str, context: KernelContext) -> K
         wide=wide,
         any_scale=folded is not None and not modest,
         is_pairwise=isinstance(layer, ConvF32Layer) and sums_pairwise(layer, context),
+        in_turn=isinstance(layer, ConvF32Layer) and scaling.numbers == "scaled" and layer.in_turn,
     )
     # A window is read in runs of adjacent inputs: a whole row, or one pixel if the layer is
     # depthwise or dilated. `offsets` has the start of each run in the plane.
@@ -156,6 +159,7 @@ def weighted_kernel(layer: Weighted, function: str, context: KernelContext) -> K
         "plane": plane,
         "g": g,
         "k": kernel,
+        "scales": count_scales(layer, g) if isinstance(layer, ConvolutionF32) else 0,
     }
     # The pixels that one thread computes at a time.
     template_values["share"] = pixels_per_thread_chunk(g, layer.weights.size, pixels)
@@ -240,9 +244,15 @@ def vector_geometry(layer: Weighted) -> Geometry:
     if isinstance(layer, DenseLayer):
         return Geometry.for_dense_layer(layer.batch, layer.weights.shape[1], layer.weights.shape[0])
     g = geometry_of(layer)
-    if g.pointwise and (isinstance(layer, Convolution) or layer.scales is None):
+    # A dynamic-range layer has a scale for each image, so only images of one pixel are joined.
+    if g.pointwise and (isinstance(layer, Convolution) or layer.scales is None or g.pixels == 1):
         return Geometry.for_dense_layer(g.batch * g.pixels, g.channels, g.out_channels)
     return g
+
+
+def count_scales(layer: ConvolutionF32, g: Geometry) -> int:
+    """Return the input scales in an image of `g`: 1, or in a dense layer one for each pixel."""
+    return layer.input_shape[0] // g.batch
 
 
 def _describe_scaling(layer: Weighted, folded: FoldedLayer | None) -> _Scaling | None:
@@ -251,8 +261,7 @@ def _describe_scaling(layer: Weighted, folded: FoldedLayer | None) -> _Scaling |
         bounds = write_bounds(*layer.bounds)
         if layer.scales is None:
             return _Scaling("f32", bounds, residual=layer.residual)
-        in_turn = layer.in_turn and not isinstance(layer, DepthwiseF32Layer)
-        return _Scaling("scaled", bounds, in_turn=in_turn) if layer.zero_points is None else None
+        return _Scaling("scaled", bounds) if layer.zero_points is None else None
     if folded is None:
         return None
     bounds = write_bounds(folded.low, folded.high)

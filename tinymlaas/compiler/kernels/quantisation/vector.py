@@ -14,12 +14,12 @@ from tinymlaas.compiler.layers.float32 import QuantizeRowsLayer
 def quantize_rows(
     layer: QuantizeRowsLayer, function: str, context: KernelContext
 ) -> KernelCode | None:
-    """Return the kernel; None for ONNX's rounding, and for rows that are shorter than a vector."""
+    """Return the kernel; None if fewer numbers share a scale than a vector has."""
     vectors = simd_set_of(context)
     lanes = vectors.lanes
-    if layer.as_onnx or not 1 < lanes <= layer.size:
+    if not 1 < lanes <= layer.size * (layer.rows if layer.as_onnx else 1):
         return None
-    kind = "asymmetric" if layer.asymmetric else "symmetric"
+    kind = "onnx" if layer.as_onnx else "asymmetric" if layer.asymmetric else "symmetric"
     code = render_kernel("quantisation/quantize_rows_f32.c.j2", layer, function, lanes=lanes)
     shared = render_shared(
         "quantisation/vector_quantize_f32.c.j2", f"vec_quantize_{kind}_f32", kind=kind, lanes=lanes

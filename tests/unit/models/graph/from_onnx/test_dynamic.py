@@ -11,13 +11,18 @@ import pytest
 
 from tests.support.compiler.float_builds import checked, layers
 from tests.support.compiler.onnx_networks import NETWORKS, Net
-from tests.support.compiler.operators.running import HOST, Module
-from tinymlaas.compiler.layers.float32 import ConvolutionF32
+from tests.support.compiler.operators.running import HOST, Module, assert_equal
+from tinymlaas.compiler.layers.float32 import ConvolutionF32, QuantizeRowsLayer
+from tinymlaas.compiler.layers.formulas import FormulaF32Layer
+from tinymlaas.compiler.switches import Switches
+from tinymlaas.contract.device import CapabilityClass, Core
 from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.models.graph.from_onnx.reading import OnnxModel
 from tinymlaas.models.reference import open_reference
+from tinymlaas.workers.compilers.native.compile_model import build
 from tinymlaas.workers.compilers.native.with_tvm import generate
 
+X86_64 = CapabilityClass(core=Core.X86_64)
 FORMS = {
     "int8": ("QInt8", False),
     "int8_channels": ("QInt8", True),
@@ -79,6 +84,40 @@ def test_weights_stay_int8_and_results_match_onnxruntime(name, form, objective, 
     weighted = [s.layer for s in built.program.steps if isinstance(s.layer, ConvolutionF32)]
     assert sum(layer.weights.dtype == np.int8 for layer in weighted) == len(products) > 0
     assert "ExternalCall" not in layers(built)
+
+
+def test_linux_shares_quantisers_and_fuses_steps_but_keeps_onnxruntimes_bits(tmp_path):
+    n = Net(13, 40)
+    a, b = (n("MatMul", "x", n.weights(40, 24) + shift) for shift in (0.1, -0.1))
+    gated = n("Div", n("Add", n("Mul", a, b), a), np.float32([1.7]))
+    model = dynamic(n.model(n("MatMul", gated, n.weights(24, 24))), "uint8_channels", tmp_path)
+    built = generate(model, ModelFormat.ONNX, X86_64, "m")
+    kinds = [type(step.layer) for step in built.program.steps]
+    assert (kinds.count(QuantizeRowsLayer), kinds.count(FormulaF32Layer)) == (2, 1)
+    assert built.source.count("nn_dynamic_quads *kernel") == 3
+    x = np.random.default_rng(0).normal(size=(13, 40)).astype(np.float32)
+    expected = open_reference(model, ModelFormat.ONNX).run([x])
+    assert_equal(Module(built, tmp_path / "c", ["-O2"]).run([x]), expected)
+
+
+def test_fusion_changes_no_bit_of_a_transformer(tmp_path):
+    """Verification compares a module with a build that fuses nothing."""
+    n = Net(16, 40)
+    centred = n("Sub", "x", n("ReduceMean", "x", axes=[-1]))
+    variance = n("ReduceMean", n("Pow", centred, np.float32(2)), axes=[-1])
+    x = n("Div", centred, n("Sqrt", n("Add", variance, np.float32(1e-5))))
+    x = n("Add", n("Mul", x, n.weights(40)), n.weights(40))
+    query, key = (n("MatMul", x, n.weights(40, 24)) for _ in range(2))
+    scores = n("Div", n("MatMul", query, n("Transpose", key)), np.float32(4.9))
+    y = n("MatMul", n("Softmax", scores), n.weights(16, 24))
+    model = dynamic(n.model(y), "int8", tmp_path)
+    sample = np.random.default_rng(0).normal(size=(16, 40)).astype(np.float32)
+    fused, stepwise = (
+        Module(build(model, "m_run", X86_64, switches, fmt=ModelFormat.ONNX), tmp_path / name)
+        for name, switches in {"fused": Switches(), "steps": Switches(stepwise=True)}.items()
+    )
+    assert len(fused.built.program.steps) < len(stepwise.built.program.steps)
+    assert_equal(fused.run([sample]), stepwise.run([sample]))
 
 
 def test_dynamic_quantisation_rounds_to_even_and_handles_all_zeros(tmp_path):

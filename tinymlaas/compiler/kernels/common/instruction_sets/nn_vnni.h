@@ -82,7 +82,7 @@ VEC_INLINE vec_i32 dot_total(dot_sums sum) { return sum; }
 
 #if defined(WIDE_LANES)
 typedef uint64_t wide_u64 __attribute__((vector_size(64)));
-typedef wide_i32 wide_i16, wide_pairs, wide_sums, wide_quads, wide_taps;
+typedef wide_i32 wide_i16, wide_sums, wide_quads, wide_taps;
 WIDE_INLINE wide_i32 wide_load_i32(const int32_t *at) { return WIDE_LOAD("vmovdqu32", at, 64); }
 WIDE_INLINE wide_quads wide_load_quads(const int8_t *w) { return WIDE_LOAD("vmovdqu32", w, 64); }
 WIDE_INLINE wide_taps wide_load_taps(const int8_t *x) { return WIDE_LOAD("vpbroadcastd", x, 4); }
@@ -95,10 +95,6 @@ WIDE_INLINE wide_i16 wide_load_i16(const int16_t *at) { return WIDE_LOAD("vpmovz
 WIDE_INLINE wide_i32 wide_mac_i16(wide_i32 sum, wide_i16 a, wide_i16 b) {
   __asm("vpdpwssd %2, %1, %0" : "+v"(sum) : "v"(a), "v"(b));
   return sum;
-}
-WIDE_INLINE wide_pairs wide_load_pairs(const int8_t *at) { return WIDE_LOAD("vpmovsxbw", at, 32); }
-WIDE_INLINE wide_i32 wide_dot(wide_i32 sum, wide_pairs w, const int16_t *x) {
-  return wide_mac_i16(sum, w, WIDE_LOAD("vpbroadcastd", x, 4));
 }
 WIDE_INLINE wide_i32 wide_scale(wide_i32 sum, wide_i32 multiplier, wide_i32 shift) {
   const wide_i32 four = sum * 4;
