@@ -25,17 +25,16 @@ class Budget:
 
 
 def add_up(durations: Durations) -> list[Budget]:
-    """Return the budget of the short tier, and then that of each area's quick and slow tests."""
+    """Return the budget of the short tier, and then that of each area's slow tests."""
     short_seconds = sum(
         seconds
         for file, seconds in durations["quick"].items()
         if tiers.find_short_tests(file) == tiers.WHOLE_FILE
     )
     area_seconds = dict.fromkeys(tiers.AREAS, 0.0)
-    for seconds_by_file in durations.values():
-        for file, seconds in seconds_by_file.items():
-            for area in tiers.find_areas(file):
-                area_seconds[area] += seconds
+    for file, seconds in durations["slow"].items():
+        for area in tiers.find_areas(file):
+            area_seconds[area] += seconds
     return [
         Budget("make test", short_seconds / RECORDED_SECONDS_PER_MINUTE, MAX_SHORT_TIER_MINUTES),
         *(

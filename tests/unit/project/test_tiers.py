@@ -46,9 +46,9 @@ def test_every_area_has_files() -> None:
 @pytest.mark.parametrize(
     ("kind", "file", "exceeded"),
     [
-        ("quick", "tests/unit/broker/test_new.py", ["make test", "farm"]),
+        ("quick", "tests/unit/broker/test_new.py", ["make test"]),
         ("slow", "tests/unit/broker/test_new.py", ["farm"]),
-        ("quick", "tests/integration/devices/test_new.py", ["devices"]),
+        ("quick", "tests/integration/devices/test_new.py", []),
     ],
 )
 def test_a_file_that_takes_hours_exceeds_the_budgets_that_it_counts_in(
