@@ -123,6 +123,6 @@ def ours(data: bytes, a: int, b: int, c: int, others: Sequence[bytes]) -> bytes:
         named = {
             name.encode("ascii", "replace").decode()[:200]: content for name, content in members
         }
-        return stored_zip._pack(named)
+        return b"".join(stored_zip._pack(named).pieces.values())
     except _UNFIT:
         return data
