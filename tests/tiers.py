@@ -75,8 +75,8 @@ COSTLY_UNIT_FILES = {
     "prepare/compression": "*",
     "prepare/quantise": "fitted_weights input_units",
     "prepare/training": (
-        "all_groups capacity former_model near_copies packing previews search tables time_order "
-        "verdict whole_takes"
+        "all_groups capacity former_model known_tables near_copies packing previews search tables "
+        "time_order verdict whole_takes"
     ),
     "project": (
         "broken_imports browser_lookup docs extras layers packages parallel_runs setup skips "

@@ -105,7 +105,8 @@ def test_progress_timer_stops_with_its_stage_and_old_rows_are_hidden() -> None:
     assert (idle.description, idle.visible) == ("working", True)
 
 
-def test_a_long_stage_leaves_room_for_the_marks_and_clocks() -> None:
+def test_a_long_stage_leaves_room_for_the_marks_and_clocks(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("TERM", "xterm")  # on a dumb terminal nothing is drawn
     screen = io.StringIO()
     console = Console(file=screen, force_terminal=True, color_system=None, width=60)
     with open_spinner_display(console, capture_output=False) as spinners:
