@@ -21,7 +21,7 @@ from tinymlaas.scheduler.work_items import WorkItem
 from tinymlaas.targets.speed import with_time
 
 
-def _rival_modules(
+def _list_modules_to_time(
     reports: Iterable[CandidateReport], *, also_alone: bool = False
 ) -> dict[str, str]:
     """Return the compiler of each module to time, by the module's digest.
@@ -47,7 +47,7 @@ def timing_work_item(plan: Plan, pools: KnownPools) -> WorkItem | None:
     # A large model often has one candidate only, and timing it adds little to its job.
     is_large = any(row.summary and has_many_macs(row.summary) for row in plan.table)
     has_time_limit = plan.order.race.limits.seconds is not None
-    modules = _rival_modules(plan.reports(), also_alone=is_large or has_time_limit)
+    modules = _list_modules_to_time(plan.reports(), also_alone=is_large or has_time_limit)
     # There is nothing to time, or stored times already cover all the modules.
     if all(r.milliseconds for r in plan.reports() if r.module_digest in modules):
         return None
@@ -71,7 +71,7 @@ def with_stored_times(
     existing_outcomes = {
         action: outcome for action, outcome in outcomes.items() if outcome is not None
     }
-    modules = _rival_modules(outcome.report for outcome in existing_outcomes.values())
+    modules = _list_modules_to_time(outcome.report for outcome in existing_outcomes.values())
     for pool in sorted(set(modules.values())):
         if (times := stored(pool, list(modules))) is not None:
             return {

@@ -208,7 +208,7 @@ def call(  # type: ignore[misc]  # mypy does not match `*_Args` with `*args: Any
     zygote_spec = ZygoteSpec(tuple(job.get("preload", ())), tuple(job.get("readable", ())))
     modules = (function.partition(":")[0], *job.get("imports", ()), *_LIBRARIES.get(step, ()))
 
-    def make_request() -> JobRequest:
+    def pickle_request() -> JobRequest:
         """Pickle the arguments. They may hold a model, so the copy is kept only to be sent."""
         arguments = pickle.dumps(args, pickle.HIGHEST_PROTOCOL)
         return JobRequest(function, limits, seccomp_filter, arguments)
@@ -224,7 +224,7 @@ def call(  # type: ignore[misc]  # mypy does not match `*_Args` with `*args: Any
         with _plain.borrow(
             (*zygote_spec.preload, *modules), zygote_spec.readable, reuse=reuse
         ) as process:
-            process.send(make_request())
+            process.send(pickle_request())
             if (answer := read_answer(process.receive)) is None:
                 raise MachineFault(
                     f"{job_name} was stopped: its process was killed. Check the machine's load and "
@@ -238,7 +238,7 @@ def call(  # type: ignore[misc]  # mypy does not match `*_Args` with `*args: Any
         with connection, _close_on_cancel(connection):
             with contextlib.suppress(OSError):  # the answer says what went wrong
                 send_modules(connection, modules)
-                send_job_request(connection, make_request())
+                send_job_request(connection, pickle_request())
             return read_answer(functools.partial(receive, connection))
 
     try:

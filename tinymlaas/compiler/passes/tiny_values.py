@@ -106,7 +106,7 @@ def _reaches_singularity(program: Program, sources: Iterable[int], by_value: boo
     """Return whether a tiny change of the tensors `sources` can reach a singular step."""
 
     def passes(step: Step) -> bool:
-        return not _absorbs(program, step, by_value)
+        return not _hides_flush(program, step, by_value)
 
     reached = set(sources)
     steps = find_dependent_steps(program, reached, passes)
@@ -125,7 +125,7 @@ def _reaches_singularity(program: Program, sources: Iterable[int], by_value: boo
     return False
 
 
-def _absorbs(program: Program, step: Step, by_value: bool) -> bool:
+def _hides_flush(program: Program, step: Step, by_value: bool) -> bool:
     """Return whether a step's result is the same for a tiny operand as for zero."""
     constants = [data for n in step.inputs if (data := program.values[n].data) is not None]
     match layer := step.layer:
@@ -160,7 +160,7 @@ def _is_singular(program: Program, step: Step, is_reached: list[bool], by_value:
             exponents = program.values[step.inputs[1]].data
             return not by_value or exponents is None or bool(exponents.min() < 1)
         case UnquantisedLayer(kind=kind) if kind in _COMPARISONS:
-            return not _absorbs(program, step, by_value)
+            return not _hides_flush(program, step, by_value)
         case UnquantisedLayer(kind="select" | "is_nan") | MinMaxLayer(index=None):
             return False
     return not isinstance(layer, _CONTINUOUS) or (by_value and _has_huge_factor(program, step))

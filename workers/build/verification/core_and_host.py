@@ -134,7 +134,7 @@ class SharedRun:
                 reference = self._reference
                 doubtful_rows = host_rows
             side_work.run_all([partial(self._run_on_core, [row], [0]) for row in doubtful_rows])
-        return reference, self._join_results(reference.golden_count)
+        return reference, self._merge_core_runs(reference.golden_count)
 
     def _run_on_core(self, rows: Sequence[int], garbage: Sequence[int]) -> RunResult:
         result = self._run_rows(self._library, self._task.target, rows, garbage)
@@ -205,7 +205,7 @@ class SharedRun:
         golden = usual_golden.select(slice(_GOLDEN_COUNT))
         return set(list_flat(golden.outputs)) <= set(list_flat(usual_golden.outputs))
 
-    def _join_results(self, golden_count: int) -> RunResult:
+    def _merge_core_runs(self, golden_count: int) -> RunResult:
         """Return one result for all runs on the core. Its time is that of the golden inputs."""
         runs = sorted(self._core_runs, key=lambda run: run[0][0])
         results = [result for _, result in runs]

@@ -29,7 +29,7 @@ def compile_branches(branches: Branches, core: Core):
     )
 
 
-def add_weighted_mean(branches: Branches, side: int, *shape: int) -> np.ndarray:
+def add_positive_convolution(branches: Branches, side: int, *shape: int) -> np.ndarray:
     """Add a convolution with positive filters of `shape`; return its result in float64."""
     pressures = np.float32(1013 + branches.rng.normal(size=(1, shape[1], side, side)))
     filters = np.float32(branches.rng.uniform(1, 2, shape))
@@ -57,7 +57,7 @@ def test_long_sums_of_one_sign_are_accurate_in_vector_kernels(core, flag, tmp_pa
     branches = Branches(0)
     # One long run of taps, many short ones, and runs that are cut into unequal pieces.
     layers = ((3, 19, 4099, 1, 1), (42, 9, 1, 40, 40), (6, 33, 131, 5, 5))
-    expected_outputs = [add_weighted_mean(branches, *layer) for layer in layers]
+    expected_outputs = [add_positive_convolution(branches, *layer) for layer in layers]
     built = compile_branches(branches, core)
     rows = layer_list(built.module, built.switches, built.chosen_for)
     assert not any(row.why_slow for row in rows)

@@ -162,7 +162,9 @@ class Layers:
             assert all(simd_kernel(layer, "f", core) for core in CORES)
             self.integer(layer)
 
-    def near_16_bits(self, filters: int, window: int, depth: int, side: int) -> ConvLayer:
+    def make_conv_at_int16_limit(
+        self, filters: int, window: int, depth: int, side: int
+    ) -> ConvLayer:
         """Return a convolution in which two quads' products just fit int16, or just do not."""
         # Two neighbouring weights with the sum 64 suit each other, and 64 does not suit 65.
         halves = np.int8([[64, 0], [1, 63], [-64, 0], [-32, -32], [64, -64], [-9, 5], [0, 0]])
@@ -245,7 +247,7 @@ def drawn(seed: int, turns: int) -> Layers:
         layers.product(turn)
     layers.odd_channels()
     layers.dynamic_layers()
-    layers.integer(layers.near_16_bits(29, 3, 13, 5))
+    layers.integer(layers.make_conv_at_int16_limit(29, 3, 13, 5))
     return layers
 
 
@@ -292,7 +294,7 @@ def test_one_program_runs_with_and_without_avx2(few, tmp_path):
 def test_products_of_bytes_are_exact_for_extreme_weights_and_inputs(tmp_path):
     layers = Layers(np.random.default_rng(5))
     for sizes in ((16, 1, 264, 4), (45, 3, 31, 5), (32, 7, 3, 9), (11, 1, 8, 5)):
-        layer = layers.near_16_bits(*sizes)
+        layer = layers.make_conv_at_int16_limit(*sizes)
         assert "byte_conv_" in simd_kernel(layer, "f", Core.X86_64).body.statements
         for values in ([127], [-128], [-128, 127, 127], range(-128, 128)):
             data = layers.rng.choice(np.int8(values), layer.input_shape)
@@ -303,7 +305,7 @@ def test_products_of_bytes_are_exact_for_extreme_weights_and_inputs(tmp_path):
 
 def test_an_updatable_module_and_large_weights_keep_the_products_of_int16():
     layers = Layers(np.random.default_rng(6))
-    layer = layers.near_16_bits(32, 3, 16, 6)
+    layer = layers.make_conv_at_int16_limit(32, 3, 16, 6)
     large = replace(layer, weights=layers.rng.integers(-128, 128, layer.weights.shape, np.int8))
     context = KernelContext(CapabilityClass(core=Core.X86_64))
     updatable = replace(context, switches=Switches(updatable=True))

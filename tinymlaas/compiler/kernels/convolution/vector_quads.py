@@ -154,7 +154,7 @@ def dynamic_kernel(layer: ConvF32Layer, function: str, context: KernelContext) -
     if layer.zero_points is not None:  # only ONNX has them, and it never scales in turn
         form = "zero_points"
     # In scratch, each output pixel's ``nn_pixel`` follows the plane of int16.
-    first_pixel = -(-2 * _lay_out_plane(g, is_dynamic=True).size // _PIXEL_BYTES)
+    first_pixel = -(-2 * _plan_padded_input(g, is_dynamic=True).size // _PIXEL_BYTES)
     code = _write_layer(
         function,
         context,
@@ -184,7 +184,7 @@ def _count_run_taps(g: Geometry) -> int:
     return g.channels * (1 if g.dilation_x > 1 else g.window_width)
 
 
-def _lay_out_plane(g: Geometry, *, is_dynamic: bool) -> PaddedInput:
+def _plan_padded_input(g: Geometry, *, is_dynamic: bool) -> PaddedInput:
     """Return the plane's layout. A dynamic layer's int16 are copied only if they need margins."""
     # The rest of a run's last quad is read, but unused.
     return padded_input_layout(g, -_count_run_taps(g) % 4, copied=not is_dynamic)
@@ -206,7 +206,7 @@ def _write_layer(
     kernels = [_choose_dot_product_tile(tier, g.pixels, g.out_channels) for tier in tiers]
     kernels = [replace(k, any_scale=any_scale, dynamic=dynamic) for k in kernels]
     depth = _count_run_taps(g)
-    plane = _lay_out_plane(g, is_dynamic=dynamic is not None)
+    plane = _plan_padded_input(g, is_dynamic=dynamic is not None)
     # Where each quad of a window begins in the plane.
     offsets = [
         y * g.dilation_y * plane.step + x * g.dilation_x * g.channels + quad_start
